@@ -4,6 +4,7 @@
 const events = [];
 for (let op = 0; op < many; op++) events.push([ops.invoked[op], "op", op]);
 run.watched.forEach(([at], place) => events.push([at, "watch", place]));
+run.requests.forEach(([at], place) => events.push([at, "request", place]));
 run.nemesis_events.forEach(([at], place) => events.push([at, "fault", place]));
 run.findings.forEach(({ at }, place) => events.push([at, "found", place]));
 run.lives.forEach((life, member) => life.forEach(([from, , what], place) => {
@@ -50,7 +51,16 @@ function passes([at, kind, what], wanted, lit) {
     const to = kind === "op" ? endOf(what) : at;
     if (to < state.from || at > state.to) return false;
   }
+  // An API server's calls to etcd are listed only on demand.
+  const isOfEtcd = kind === "op" || kind === "watch";
+  if (run.requests.length && isOfEtcd && !filters.kind.value && !wanted.keys && wanted.client === "") return false;
   if (wanted.isOpen) return true;
+  if (kind === "request") {
+    const [, user, words, code] = run.requests[what];
+    return wanted.client === "" && !wanted.keys && (wanted.member === "" || memberName(+wanted.member) === user)
+      && (wanted.outcome === "" || wanted.outcome === (code < 300 ? "o" : "f"))
+      && (!wanted.text || has(`${user} ${words} ${code}`, wanted.text));
+  }
   if (kind === "op") return lit[what] === 1;
   if (kind === "watch") {
     const [, op, words, keys] = run.watched[what];
@@ -80,7 +90,7 @@ function refilter() {
 }
 
 function list(wanted = operationFilter()) {
-  const isOpen = wanted.isOpen && !filters.kind.value && !filters.view.checked;
+  const isOpen = wanted.isOpen && !filters.kind.value && !filters.view.checked && !run.requests.length;
   shown = isOpen ? events : events.filter((event) => passes(event, wanted, state.lit));
   const all = events.length.toLocaleString("en");
   byId("log-count").textContent = shown.length === events.length ? all
@@ -97,6 +107,10 @@ const log = new ScrollList(byId("log"), 22, (row, at) => {
       element("span", "v", `${label(what)} ${ops.call[what]}`),
       element("span", `v ${outcomeName(what)}`, ops.result[what]));
     mark(row, what);
+  } else if (kind === "request") {
+    const [, user, words, code] = run.requests[what];
+    cells.push(element("span"), element("span", "", user), element("span", "v", words),
+      element("span", `v ${code < 300 ? "ok" : "fail"}`, `${code}`));
   } else if (kind === "watch") {
     const [, op, words] = run.watched[what];
     cells.push(element("span"), element("span", "dim", `${clientName(ops.client[op])}${target(op, "←")}`),

@@ -63,6 +63,7 @@ pub fn html(run: &RunRecord, command: &str, directory: Option<&str>) -> String {
                 (sections::findings(run, &story))
                 @if run.has_cluster() { (sections::story(&story)) }
             }
+            (crate::story::objects::sections(run, &story))
             (order::section(run, &story.names))
             (certainty::section(run, &story))
             (Html::from_already_escaped_const(include_str!("frame.html")))

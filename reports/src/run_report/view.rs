@@ -78,6 +78,9 @@ pub struct View<'a> {
     ops: Operations,
     /// The watch messages, as (time, watch operation, description, indices of keys).
     watched: Vec<(u64, u32, String, Vec<usize>)>,
+    /// The answered requests to a Kubernetes API server, as (time, user, request, status). They take the
+    /// place of the operations in the list of events.
+    requests: Vec<(u64, &'a str, String, u64)>,
     keys: Vec<KeyView>,
     findings: Vec<FindingView>,
 }
@@ -176,6 +179,15 @@ impl<'a> View<'a> {
             let text = story.names.replace_ids(&words::nemesis_event(event)).into_owned();
             (event.at.0, text, event.members.as_slice())
         });
+        let requests = history.api_server().into_iter().flat_map(|server| server.api_requests());
+        let requests = requests.filter_map(|(at, request)| {
+            Some((
+                at.0,
+                &*request.user,
+                format!("{} {}", request.verb, request.object),
+                request.code?,
+            ))
+        });
         let app_clients = history.apps.iter().flat_map(|app| &app.clients);
         View {
             ended: history.ended.0,
@@ -206,6 +218,7 @@ impl<'a> View<'a> {
             lanes: lanes.count,
             ops: operations(run, &lanes, &story.names, cited_ids, &key_indices),
             watched: watched.collect(),
+            requests: requests.collect(),
             keys: key_views(keys),
             findings: finding_views(run),
         }

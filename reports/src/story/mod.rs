@@ -10,6 +10,7 @@ pub mod certainty;
 pub mod compare;
 mod events;
 pub mod moments;
+pub mod objects;
 mod rules;
 mod service;
 mod terminal;

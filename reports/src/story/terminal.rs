@@ -44,8 +44,13 @@ pub fn render(run: &RunRecord, detail: Detail) -> String {
     text += &findings(run, detail);
     text.extend(defect_lines(run).into_iter().map(|line| line + "\n"));
     text += &crate::shrinking::suspects_text(&run.evidence.suspects, "");
-    text += &format!("\nwhat happened\n{}", Story::of(run).text());
-    text += &format!(" {:>9} s  the end\n\n", seconds(run.history.ended.0, 3));
+    let story = Story::of(run);
+    let objects = super::objects::text(run, &story);
+    if objects.is_empty() {
+        text += &format!("\nwhat happened\n{}", story.text());
+        text += &format!(" {:>9} s  the end\n", seconds(run.history.ended.0, 3));
+    }
+    text += &format!("{objects}\n");
     text += &checks(run, detail);
     let hash = run.trace_hash.map_or_else(String::new, |hash| format!(", trace {hash:016x}"));
     text += &format!("{verdict} with {}{hash}\n", words::counted(run.operations, "operations"));

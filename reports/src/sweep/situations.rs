@@ -4,7 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_outcomes::run_summary::RunSummary;
+use detsim_outcomes::sweep::{Points, Results};
 use detsim_record::Situation;
+use detsim_record::words::counted;
 use maud::{Html, html};
 use serde::Serialize;
 
@@ -49,12 +51,13 @@ fn has_reached_an_app(met: &[Situation]) -> bool {
 
 /// Returns a table of the situations that the applications met, and notes on what remained
 /// untested.
-fn table_and_notes(runs: &[RunSummary]) -> (Table, Vec<String>) {
+fn table_and_notes(Results { runs, points, .. }: &Results) -> (Table, Vec<String>) {
     let mut table =
         Table::new(["the applications met"]).numbers(["runs", "survived", "warned", "not passed"]);
     let mut never = Vec::new();
     for (situation, Counts { runs, survived, warned }) in counts(runs) {
         match runs {
+            0 if situation.is_of_controllers() => {}
             0 => never.push(situation.meaning()),
             _ => table.row(cells![
                 situation.meaning(),
@@ -65,12 +68,32 @@ fn table_and_notes(runs: &[RunSummary]) -> (Table, Vec<String>) {
             ]),
         }
     }
-    let mut notes = Vec::new();
-    if !never.is_empty() && !table.is_empty() {
+    let mut notes = Vec::from_iter(points.iter().map(|(name, points)| points_note(name, points)));
+    // A controller cannot meet most situations, and its points say what is left.
+    if !never.is_empty() && !table.is_empty() && points.is_empty() {
         notes.push(format!("The applications never met these situations: {}.", never.join(", ")));
     }
     notes.extend(scenario_notes(runs));
     (table, notes)
+}
+
+/// Says how many of a controller's points of failure were tried.
+fn points_note(scenario: &str, Points { total, aimed, tried, random_runs }: &Points) -> String {
+    let mut note =
+        format!("{scenario}: {tried} of {} of failure were tried", counted(*total, "points"));
+    if *random_runs > 0 {
+        note += &format!(", and {} had random faults", counted(*random_runs, "runs"));
+    }
+    if aimed.len() > *tried {
+        note += &format!(
+            ". At {}, the fault found no such request, or the run was undecided",
+            aimed.len() - tried
+        );
+    }
+    if *total > aimed.len() {
+        note += &format!(". {} are untested: the seeds 1..{total} try all", total - aimed.len());
+    }
+    note + "."
 }
 
 /// Returns a note for each scenario that left an application untested, because no fault was
@@ -112,15 +135,15 @@ fn scenario_notes(runs: &[RunSummary]) -> Vec<String> {
 
 /// Renders the table and the notes for a terminal. The result is empty if no run had an
 /// application.
-pub fn text(runs: &[RunSummary]) -> String {
-    let (table, notes) = table_and_notes(runs);
+pub fn text(results: &Results) -> String {
+    let (table, notes) = table_and_notes(results);
     let mut text = if table.is_empty() { String::new() } else { format!("\n{}", table.text()) };
     text.extend(notes.iter().map(|note| format!("{note}\n")));
     text
 }
 
-pub(super) fn section(runs: &[RunSummary]) -> Html {
-    let (table, notes) = table_and_notes(runs);
+pub(super) fn section(results: &Results) -> Html {
+    let (table, notes) = table_and_notes(results);
     html! {
         @if !table.is_empty() || !notes.is_empty() {
             section {
@@ -136,6 +159,23 @@ pub(super) fn section(runs: &[RunSummary]) -> Html {
 mod tests {
     use super::*;
     use detsim_record::samples::healthy;
+
+    fn text(runs: &[RunSummary]) -> String {
+        super::text(&Results { runs: runs.to_vec(), ..Results::default() })
+    }
+
+    #[test]
+    fn a_point_counts_once_and_only_if_its_fault_has_struck() {
+        use detsim_outcomes::sweep::{Point, SeedResult};
+        let seeds = [(Some(0), true), (Some(0), false), (Some(1), false), (None, true)];
+        let results = Results::from_iter(seeds.map(|(index, has_struck)| SeedResult {
+            point: Some(Point { index, total: 5, has_struck }),
+            ..SeedResult::of(RunSummary::of(&healthy()))
+        }));
+        let note = "1 of 5 points of failure were tried, and 1 run had random faults. At 1, the fault \
+            found no such request, or the run was undecided. 3 are untested: the seeds 1..5 try all.";
+        assert!(super::text(&results).contains(note), "{}", super::text(&results));
+    }
 
     #[test]
     fn a_run_without_applications_does_not_count_as_reaching_them() {

@@ -156,6 +156,9 @@ pub fn json(results: &Results, coverage: &CoverageGoals<'_>) -> serde_json::Valu
         "line_coverage": results.code.as_ref().map(code::json),
     });
     let situations = super::situations::counts(&results.runs);
+    if !results.points.is_empty() {
+        object["points"] = serde_json::json!(results.points);
+    }
     if !situations.is_empty() {
         object["app_situations"] = serde_json::json!(situations);
     }
@@ -181,7 +184,7 @@ pub fn html(title: &str, results: &Results, coverage: &CoverageGoals<'_>) -> Str
                 @for group in &groups(&results.warned) { (super::failure(group)) }
             }
         }
-        (super::situations::section(&results.runs))
+        (super::situations::section(results))
         (correlation::section(&results.feature_counts))
     };
     // A user who passes a patch wants to know which of its lines ran, so expand that section.

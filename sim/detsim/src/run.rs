@@ -29,7 +29,19 @@ pub fn record(
     world: &mut dyn World,
     advance: &mut Advance<'_>,
 ) -> Observed {
-    let mut record = detsim_harness::run::record(registry, setup, world, advance);
+    record_against(kubernetes::Reference::default(), registry, setup, world, advance)
+}
+
+/// Like [`record`], with the objects that `expect reconciled` requires.
+pub fn record_against(
+    reference: kubernetes::Reference,
+    registry: &Registry,
+    setup: &Setup<'_>,
+    world: &mut dyn World,
+    advance: &mut Advance<'_>,
+) -> Observed {
+    let mut record =
+        detsim_harness::run::record_against(reference, registry, setup, world, advance);
     attribute_entries(&record.history, &mut record.internals);
     note_situations(&mut record);
     record

@@ -36,6 +36,7 @@ pub(crate) fn note_situations(record: &mut Observed) {
         let is_kubectl = history.api_requests_of(app).any(|(_, request)| request.is_from_kubectl);
         let has_run = history.facts().processes.starts(host).next().is_some();
         if is_kubectl
+            || app.is_helper
             || !has_run
             || history.api_server().is_some_and(|server| server.host == app.host)
         {
@@ -147,6 +148,7 @@ impl Subject<'_> {
                 .iter()
                 .flat_map(|restored| &restored.entered)
                 .any(|(_, at)| self.is_running(*at)),
+            _ => false,
         }
     }
 
@@ -156,6 +158,9 @@ impl Subject<'_> {
     fn has_met_in_kubernetes(&self, situation: Situation) -> bool {
         let Subject { history, app, host, .. } = *self;
         let requests = history.api_requests_of(app);
+        if app.intercepted.iter().any(|(_, met)| *met == situation) {
+            return true;
+        }
         let faults = &history.facts().faults;
         // These are the partitions that cut a link to the application after it began to watch.
         let mut cuts = faults.of_kind(FaultKind::Partition).filter(|cut| {

@@ -89,7 +89,7 @@ fn refused<'a>(history: &History, app: &'a App, at: Time) -> impl Iterator<Item 
     app.refusals.iter().filter(move |it| (started.unwrap_or(Time::ZERO)..=at).contains(&it.at))
 }
 
-/// Whether a process coped with a refusal. It did if it later made a successful call to etcd, or
+/// Whether a process coped with a refusal. It did if it later made a successful call to etcd or Kubernetes, or
 /// made a `Claim` other than a release, such as an assertion, before it failed. It also did if it
 /// only missed a file, because libraries probe for files that describe the machine. Neither counts
 /// if its last output has an error that the sandbox returns, or names the missing file.
@@ -109,6 +109,7 @@ fn has_coped_with(history: &History, app: &App, refusal: &Refused, failed: Time)
     let is_later = |at: Time| refusal.at < at && at <= failed;
     let mut calls = history.calls_of(app);
     let has_worked = calls.any(|it| is_later(it.invoked) && it.has_succeeded())
+        || history.api_requests_of(app).any(|(at, it)| is_later(at) && it.has_succeeded())
         || app
             .claims
             .iter()

@@ -5,8 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser};
-use detsim::run::VOCABULARY;
+use clap::builder::NonEmptyStringValueParser;
 use detsim_jobs::engine::seeds::shard::Shard;
 use detsim_jobs::engine::{Context, Seeds, Usage, interrupt, shown};
 use detsim_jobs::merge::{self, Merged};
@@ -195,13 +194,16 @@ struct AppArgs {
     #[arg(value_parser = clap::value_parser!(u8).range(1..=20))]
     copies: Option<u8>,
     /// The programs are Kubernetes controllers. This directory has `kube-apiserver` and `kubectl`,
-    /// as envtest's `KUBEBUILDER_ASSETS` does.
+    /// as envtest's `KUBEBUILDER_ASSETS` does. If it has `kube-controller-manager`, that runs too.
     #[arg(long, value_name = "DIR", requires_all = ["app", "apply"])]
     kubernetes: Option<PathBuf>,
-    /// The manifests to apply: the controller's CRDs, and some objects for it to work on. detsim
-    /// later changes and deletes those objects. Each path is a file or a directory.
-    #[arg(long, value_name = "PATHS", value_delimiter = ',', requires = "kubernetes")]
-    apply: Vec<PathBuf>,
+    /// The manifests to apply: the controller's CRDs, and some objects for it to work on.
+    ///
+    /// The paths are files or directories, separated by commas. detsim later changes and deletes those
+    /// objects. To choose the steps yourself, repeat the option: `--apply v2.yaml` applies more
+    /// manifests, and `--apply delete=v2.yaml` deletes their objects.
+    #[arg(long, value_name = "PATHS", requires = "kubernetes")]
+    apply: Vec<String>,
     /// The files and directories that the programs read, separated by commas.
     #[arg(long, value_name = "PATHS", requires = "app")]
     files: Option<String>,
@@ -215,13 +217,11 @@ struct AppArgs {
     #[arg(long, requires = "app")]
     restore: bool,
     /// Leave out these nemeses: `lease-timeout,kill`.
-    #[arg(long, value_name = "NEMESES", value_delimiter = ',', requires = "app")]
-    #[arg(value_parser = nemeses(), hide_possible_values = true)]
+    ///
+    /// With `--kubernetes`, `built-in` leaves out the built-in controllers. A kind or a field is left out
+    /// of the comparison: `Job,ConfigMap.data.time`.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', requires = "app")]
     without: Vec<String>,
-}
-
-fn nemeses() -> PossibleValuesParser {
-    PossibleValuesParser::new(VOCABULARY.nemeses.iter().map(|nemesis| nemesis.name))
 }
 
 impl SuiteArgs {
@@ -239,7 +239,7 @@ impl SuiteArgs {
                 cores,
                 restore,
                 kubernetes,
-                manifests: apply,
+                steps: apply,
                 without,
             },
             seeds,
@@ -352,7 +352,7 @@ fn print_sweep(swept: &Swept, format: &FormatArgs, colour_args: ColourArgs) -> u
     if runs.iter().any(|run| run.scenario == sweep::NAME) {
         print!("{}", swarm::summary(results, goals));
     }
-    print!("{}{}", situations::text(runs), swarm::caveats_and_line_coverage(results, goals));
+    print!("{}{}", situations::text(results), swarm::caveats_and_line_coverage(results, goals));
     println!("\n{}", output::main_report(conclusion).unwrap_or_default());
     if let Some(worst) = groups(runs).first().and_then(|group| group.runs.first()) {
         println!("{}", worst.command);

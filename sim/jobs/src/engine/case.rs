@@ -13,6 +13,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use detcd_os::usage::thread_cpu_time;
+use detsim::run::kubernetes::Reference;
 use detsim::run::{self, Registry, Setup};
 use detsim::swarm::apps::{AppSwarm, Baseline};
 use detsim::swarm::{Drawn, Swarm};
@@ -149,6 +150,7 @@ impl<'a> Case<'a> {
         // If no script can be drawn, the record of that failure shows the scenario's sample script.
         let script = &*choice.amend(&drawn.as_deref().unwrap_or(self.scenario).script);
         let setup = Setup { scenario: &self.scenario.name, script, seed: self.seed };
+        let reference = choice.references.of(self, script);
         let began = thread_cpu_time();
         // The world is kept outside the closure, so that the members' logs and files survive a
         // panic of the harness.
@@ -162,7 +164,7 @@ impl<'a> Case<'a> {
                 return unobserved(&setup, Ending::Abandoned(budget::SPENT.to_owned()));
             }
             match choice.make(scenario, self.seed) {
-                Ok(made) => self.observe(&setup, world.insert(made).as_mut(), probe),
+                Ok(made) => self.observe(&setup, reference, world.insert(made).as_mut(), probe),
                 Err(WorldError::Harness(what)) => unobserved(&setup, Ending::Broken(what)),
                 Err(error) => unobserved(&setup, Ending::NotBegun(error.to_string())),
             }
@@ -191,7 +193,13 @@ impl<'a> Case<'a> {
 
     /// Runs the scenario in `world`. The run is abandoned if the probe or a signal asks for that, or
     /// if memory runs short.
-    fn observe(&self, setup: &Setup<'_>, world: &mut dyn World, mut probe: Probe<'_>) -> Observed {
+    fn observe(
+        &self,
+        setup: &Setup<'_>,
+        reference: Reference,
+        world: &mut dyn World,
+        mut probe: Probe<'_>,
+    ) -> Observed {
         if let Some(simulation) = world.simulation_mut().filter(|_| probe.trace.is_some()) {
             simulation.keep_trace();
         }
@@ -199,18 +207,19 @@ impl<'a> Case<'a> {
         let mut pace = Pace::new(&probe, self.world().has_audience());
         let mut abandoned_because = None;
         let mut events = 0u64;
-        let observed = run::record(&registry, setup, world, &mut |world, until| {
-            events += 1;
-            if events.is_multiple_of(EVENTS_PER_MEMORY_CHECK)
-                && let Some(why) = memory::shortage()
-            {
-                abandoned_because = Some(why);
-            } else if let Some(event) = pace.advance_past(&mut probe.stop, world, until) {
-                return event;
-            }
-            let reason = abandoned_because.get_or_insert_with(why_abandoned);
-            WorldEvent::Failed(WorldError::Harness(reason.clone()))
-        });
+        let observed =
+            run::record_against(reference, &registry, setup, world, &mut |world, until| {
+                events += 1;
+                if events.is_multiple_of(EVENTS_PER_MEMORY_CHECK)
+                    && let Some(why) = memory::shortage()
+                {
+                    abandoned_because = Some(why);
+                } else if let Some(event) = pace.advance_past(&mut probe.stop, world, until) {
+                    return event;
+                }
+                let reason = abandoned_because.get_or_insert_with(why_abandoned);
+                WorldEvent::Failed(WorldError::Harness(reason.clone()))
+            });
         if let Some((trace, simulation)) = probe.trace.zip(world.simulation()) {
             *trace = simulation.trace();
         }

@@ -1,8 +1,7 @@
 //! Turns the commands of `--app` into a profile, from which a sweep generates scenarios.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::engine::Usage;
@@ -11,9 +10,10 @@ use crate::engine::paths::shown;
 use crate::engine::store::Store;
 use detsim::language::apps::split;
 use detsim::language::ast::Statement;
-use detsim::language::value::{Settings, Value, quoted};
+use detsim::language::value::{Settings, Value, quoted_if_needed};
 use detsim::run::Registry;
-use detsim::swarm::apps::APPLY;
+
+use super::kubernetes;
 
 /// The name of the generated profile.
 const NAME: &str = "app";
@@ -35,9 +35,11 @@ pub struct Apps {
     pub restore: bool,
     /// The directory with `kube-apiserver` and `kubectl`, if the programs are controllers.
     pub kubernetes: Option<PathBuf>,
-    /// The manifests to apply before a controller starts: files, or directories of them.
-    pub manifests: Vec<PathBuf>,
-    /// The nemeses to leave out.
+    /// The user's steps. Each has files or directories of manifests, separated by commas, which it
+    /// applies. After `delete=`, it deletes their objects.
+    pub steps: Vec<String>,
+    /// The nemeses to leave out. For a controller also `built-in`, and the kinds and fields that are not
+    /// compared.
     pub without: Vec<String>,
 }
 
@@ -49,43 +51,6 @@ impl Apps {
         let path =
             directory.defer_error(directory.put(&format!("{NAME}.scenario"), profile.text()))?;
         Some(shown(&path))
-    }
-
-    /// The cluster, its API server, and the kubectl that applies the manifests. No fault aims at
-    /// etcd, so one member is enough.
-    fn kubernetes_lines(&self, directory: &Path) -> Result<String, Usage> {
-        let mut files = Vec::new();
-        for path in &self.manifests {
-            // Any other path goes to kubectl as it is, which reports a file that it cannot read.
-            let Ok(entries) = path.read_dir() else {
-                files.push(path.display().to_string());
-                continue;
-            };
-            let paths = BTreeSet::from_iter(
-                entries.flatten().map(|entry| entry.path().display().to_string()),
-            );
-            // A kustomization file configures Kustomize, and is no object for the API server.
-            files.extend(paths.into_iter().filter(|path| {
-                [".yaml", ".yml", ".json"].iter().any(|end| path.ends_with(end))
-                    && Path::new(path).file_stem().is_some_and(|stem| stem != "kustomization")
-            }));
-        }
-        if files.is_empty() {
-            return Err(Usage(
-                "--apply: there is no manifest that ends in .yaml, .yml or .json".to_owned(),
-            ));
-        }
-        let command = |program: &str, arguments: &[&str]| {
-            let program = directory.join(program).display().to_string();
-            quoted(&detsim_outcomes::command::line([&[&*program], arguments].concat()))
-        };
-        let files = files.join(",");
-        Ok(format!(
-            "\ncluster n1\napp api cmd={} kubernetes restart=1s\napp {APPLY} cmd={} files={}\n",
-            command("kube-apiserver", &[]),
-            command("kubectl", &["apply", "--server-side", "--validate=false", "-f", &files]),
-            quoted(&files)
-        ))
     }
 
     /// Builds the profile. `None` if the user has named no program.
@@ -104,9 +69,11 @@ impl Apps {
             return Err(Usage(format!("--app: `{word}` needs a shell: use `bash -c \"...\"`")));
         }
         let mut text = format!("profile{}", if self.restore { " restore" } else { "" });
-        text.extend(self.without.iter().map(|nemesis| format!(" without={nemesis}")));
+        let nemeses =
+            self.without.iter().filter(|it| self.kubernetes.is_none() || !kubernetes::is_own(it));
+        text.extend(nemeses.map(|nemesis| format!(" without={}", quoted_if_needed(nemesis))));
         text += &match &self.kubernetes {
-            Some(directory) => self.kubernetes_lines(directory)?,
+            Some(directory) => kubernetes::cluster(self, directory),
             None => "\ncluster n1 n2 n3\n".to_owned(),
         };
         // A controller exits when it loses its Lease, and the kubelet then restarts it.
@@ -125,6 +92,9 @@ impl Apps {
             let settings =
                 Settings::of(all.into_iter().filter_map(|(name, value)| Some((name, value?))));
             text += &format!("{}\n", Statement::App { name: format!("a{number}"), settings });
+        }
+        if let Some(directory) = &self.kubernetes {
+            text += &kubernetes::steps(&self.steps, directory)?;
         }
         // The user has written no file, so a line and a column would mean nothing.
         let without_position = |Usage(all)| {

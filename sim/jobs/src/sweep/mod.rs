@@ -5,6 +5,7 @@
 
 mod apps;
 mod code;
+mod kubernetes;
 mod recorder;
 mod state;
 mod suite;
@@ -137,6 +138,13 @@ impl Options {
 pub fn sweep(context: &Context, options: &Options) -> Result<Swept, Usage> {
     let _budget = budget::begin(options.budget);
     let suite = Suite::new(context, options)?;
+    // Unless the user limits it, a controller meets each point of failure, and some random faults.
+    let points =
+        suite.scenarios.iter().filter_map(|it| Some(suite.controller(it)?.point_count())).max();
+    let all = points
+        .filter(|_| options.budget.is_none())
+        .map(|it| Seeds::up_to((it + it / 10 + 1) as u64));
+    let options = &Options { seeds: options.seeds.or(all), ..options.clone() };
     if options.repeated_per_10k > 0 {
         suite.choice.require_deterministic("--check-determinism")?;
     }

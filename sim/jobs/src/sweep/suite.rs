@@ -8,6 +8,7 @@ use crate::engine::library::{Form, cluster};
 use crate::engine::paths::tidy_path;
 use crate::engine::workers::lock;
 use crate::engine::{About, Case, Choice, Context, Generation, Loaded, Usage};
+use detsim::swarm::apps::Controller;
 use detsim::swarm::{Drawn, Swarm};
 use detsim_outcomes::nights::Warning;
 use detsim_outcomes::policy::UserPolicy;
@@ -80,7 +81,7 @@ impl Suite {
         }
         for scenario in &mut scenarios {
             let Some(swarm) = swarms.get(&scenario.name) else { continue };
-            if let Some(failure) = try_without_faults(context, scenario, &choice, swarm) {
+            if let Some(failure) = try_without_faults(context, scenario, &choice, swarm)? {
                 choice.rename(&scenario.name, &failure.name);
                 *scenario = failure;
             }
@@ -115,6 +116,11 @@ impl Suite {
     pub fn draw(&self, scenario: &Loaded, seed: u64) -> Drawn {
         let swarm = self.swarms.get(&scenario.name).unwrap_or(&self.swarm);
         draw_with(swarm, &self.choice, scenario, seed)
+    }
+
+    /// What a Kubernetes controller does without faults, if a scenario is the profile for one.
+    pub fn controller<'a>(&self, scenario: &'a Loaded) -> Option<&'a Controller> {
+        baseline(self.swarms.get(&scenario.name)?, &self.choice, scenario)?.controller.as_ref()
     }
 
     /// The run of a scenario with a seed, in its world.
@@ -182,19 +188,20 @@ fn target_functions<'a>(scenarios: &'a [Loaded], swarm: Option<&'a Swarm>) -> Ve
 
 /// Runs a profile's applications without faults, and tells the user what they did. If they fail
 /// even then, returns the failing scenario. It replaces the profile, because every seed would only
-/// repeat that failure.
+/// repeat that failure. Fails if Kubernetes rejects the user's manifests.
 fn try_without_faults(
     context: &Context,
     scenario: &Loaded,
     choice: &Choice,
     swarm: &Swarm,
-) -> Option<Loaded> {
-    let baseline = baseline(swarm, choice, scenario)?;
+) -> Result<Option<Loaded>, Usage> {
+    let Some(baseline) = baseline(swarm, choice, scenario) else { return Ok(None) };
+    if let Some(why) = &baseline.rejection {
+        return Err(Usage(format!("--apply: Kubernetes rejects a manifest: {why}")));
+    }
     context.monitor.note(&format!("{}: without faults, {baseline}", scenario.name));
-    Some(Loaded {
-        name: format!("{} without faults", scenario.name),
-        ..scenario.drawn(baseline.failure.clone()?)
-    })
+    let name = format!("{} without faults", scenario.name);
+    Ok(baseline.failure.clone().map(|script| Loaded { name, ..scenario.drawn(script) }))
 }
 
 /// Checks the value of `--reproduce`. Fails unless the sweep generates scenarios, and each of the

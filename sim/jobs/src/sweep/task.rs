@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 
+use detsim::language::ast::Action;
 use detsim::requests;
 use detsim::seed::{Draw, Streams};
 use detsim::swarm::profiles::Subject;
@@ -10,8 +11,8 @@ use detsim::swarm::states::{STATES, overlaps};
 use detsim::swarm::{Drawn, goals};
 use detsim_outcomes::outcome::Outcome;
 use detsim_outcomes::run_summary::{RunSummary, Unmet};
-use detsim_outcomes::sweep::SeedResult;
 use detsim_outcomes::sweep::obligations::Counts;
+use detsim_outcomes::sweep::{Point, SeedResult};
 use detsim_record::{Ending, Remark, RunRecord, Verdict};
 
 use super::{Suite, Sweep, apps, code};
@@ -76,8 +77,19 @@ impl Sweep<'_> {
         let reached = |(name, subject): (String, Subject)| {
             Some((name.replace(' ', "-"), has_reached(&subject, suite, &goals, &lines)?))
         };
+        let controller =
+            if let Task::Given(case) = task { suite.controller(case.scenario) } else { None };
+        let is_aimed = scenario.script.has(|it| matches!(it.action(), Some(Action::Intercept(..))));
+        let point = controller.map(|controller| Point {
+            index: controller.point_of(seed),
+            total: controller.point_count(),
+            has_struck: (!is_aimed
+                || record.history.apps.iter().any(|app| !app.intercepted.is_empty()))
+                && summary.verdict != Verdict::Undecided,
+        });
         SeedResult {
             summary,
+            point,
             features,
             subjects: profiles.into_iter().filter_map(reached).collect(),
             goals,

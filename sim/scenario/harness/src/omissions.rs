@@ -14,6 +14,8 @@ pub struct Omissions {
     armed: Vec<(MemberIndex, String)>,
     /// The stalls in named functions, each with its member. The member may never call them.
     pub named_stalls: Vec<(MemberIndex, Action)>,
+    /// The interceptions that have not taken effect, each with its statement.
+    pub interceptions: Vec<(detsim_language::fault::Interception, Action)>,
     /// The kinds of the workloads that have no rate, and whose clients only pause after each
     /// response.
     pub unpaced: Vec<String>,

@@ -6,7 +6,7 @@ use super::ast::{Action, Target};
 use super::value::{Parameter, ValueType, parameter, switch};
 
 /// The parameters of `app`.
-pub const PARAMETERS: [Parameter; 9] = [
+pub const PARAMETERS: [Parameter; 12] = [
     parameter(
         "cmd",
         ValueType::Text,
@@ -23,6 +23,16 @@ pub const PARAMETERS: [Parameter; 9] = [
         "kubernetes",
         "runs the program as `kube-apiserver`, and gives all other applications a `KUBECONFIG`",
     ),
+    parameter(
+        "ignore",
+        ValueType::Text,
+        "with `kubernetes`: the kinds and fields that are not compared, as in `Job,Secret.data.token`",
+    ),
+    switch(
+        "step",
+        "the program is the kubectl of a user, who tries again if a fault makes it fail",
+    ),
+    switch("built-in", "the program is `kube-controller-manager`, and is not under test"),
     switch(
         "store",
         "sends all requests to the program instead of the members; it must serve etcd's API on \

@@ -14,7 +14,7 @@ use super::performance::PerformanceExpectation;
 use super::value::{Settings, Value};
 use crate::capability::Capability;
 use crate::fault::{
-    BackupDamage, ClockFault, CrashPoint, DiskFault, DiskModel, MessageClass, Stall,
+    BackupDamage, ClockFault, CrashPoint, DiskFault, DiskModel, Interception, MessageClass, Stall,
 };
 use crate::response::Comparison;
 
@@ -190,8 +190,15 @@ pub enum Statement {
     Run(Duration),
     /// Time passes, with workloads only.
     Wait(Duration),
-    /// Deletes the Kubernetes objects whose owners are gone.
+    /// Does the work of Kubernetes' garbage collector and kubelets once.
     CollectGarbage,
+    /// Does that work while time passes.
+    StandIn {
+        /// For how long.
+        time: Duration,
+        /// Whether the time begins anew whenever an object changes.
+        is_quiet: bool,
+    },
     /// Makes the run depend on its seed from here on; see [`Script::initial_seed`].
     Reseed,
     /// Stops the workloads and waits for their outstanding operations.
@@ -526,6 +533,8 @@ pub enum Action {
     UsualDisk(Targets, DiskModel),
     /// Delays single threads, or ends that with `None`.
     Stall(Targets, Option<Stall>),
+    /// Intercepts the requests of controllers to Kubernetes.
+    Intercept(Targets, Interception),
     /// Sets what a host name, in lower case, resolves to.
     Resolve(String, Address),
     /// Makes the certificates on hosts expire now.
@@ -574,6 +583,8 @@ pub enum Expect {
     /// `*` matches one generated suffix, and `**` any number of objects. A digest of the content
     /// may follow after ` #`.
     Objects(Vec<String>),
+    /// Kubernetes has the objects that it has at this line in runs without faults.
+    Reconciled,
     /// The running members agree on a leader, which is one of these.
     Leader { among: Targets, within: Option<Duration> },
     /// These members have no leader.

@@ -35,6 +35,8 @@ pub enum Fault {
     /// Delays single threads from now on, also those of the member's later processes; `None` ends
     /// it.
     Stall(MemberIndex, Option<Stall>),
+    /// Intercepts the requests of these applications to Kubernetes. `None` ends all interceptions.
+    Intercept(Vec<MemberIndex>, Option<Interception>),
     /// A change of the network.
     Network(NetworkFault),
     /// A host name, in lower case, resolves to this address from now on, or to none.
@@ -144,6 +146,42 @@ pub enum StallSites {
     /// All places that `Lines` or `Unlocks` could choose on these source lines:
     /// `mvcc/kvstore.go:212,wal/wal.go:840`.
     Places(String),
+}
+
+/// What happens to a controller's requests to the API server of Kubernetes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Interception {
+    /// One write has this fate.
+    Write {
+        /// What happens to it.
+        fate: WriteFate,
+        /// Its verb and resource: `update widgets/status`.
+        request: String,
+        /// It is the nth such write from now, starting at 1.
+        count: u32,
+    },
+    /// The events of the watches of this resource, or of [`Interception::ALL`], are held back.
+    Lag(String),
+    /// Lists that accept any resource version get this one, and all events are held back.
+    StaleAt(i64),
+    /// Like `StaleAt`, with the revision of the last write of this application, which has `step`.
+    StaleAfter(String),
+}
+
+impl Interception {
+    /// Stands for every resource.
+    pub const ALL: &str = "all";
+}
+
+/// What happens to an intercepted write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WriteFate {
+    /// It has no effect, and gets the status 500.
+    Fails,
+    /// It takes effect, but its connection is reset before the response arrives.
+    LosesResponse,
+    /// It takes effect, and the controller is killed before the response arrives.
+    Kills,
 }
 
 /// An endpoint of a link.

@@ -140,7 +140,10 @@ impl Waiting<'_> {
 /// yes, because only definite mistakes are rejected.
 fn takes_time(statement: &Statement) -> bool {
     match statement {
-        Statement::Run(time) | Statement::Wait(time) | Statement::WarmUp(time) => !time.is_zero(),
+        Statement::Run(time)
+        | Statement::Wait(time)
+        | Statement::WarmUp(time)
+        | Statement::StandIn { time, .. } => !time.is_zero(),
         Statement::Expect(expect) => {
             !matches!(expect, Expect::Finding(_) | Expect::Checked(_) | Expect::Performance(_))
         }

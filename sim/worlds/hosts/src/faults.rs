@@ -62,6 +62,7 @@ fn requirements(fault: &Fault, capabilities: &Capabilities) -> Requirements {
         Fault::Processor(member, _) => (Some(Capability::SlowProcessors), vec![member], Any),
         Fault::Stall(member, Some(_)) => (Some(Capability::Stalls), vec![member], Any),
         Fault::Stall(member, None) => (None, vec![member], Any),
+        Fault::Intercept(ref all, _) => (Some(Capability::Apps), all.clone(), Any),
         Fault::Network(ref cut @ NetworkFault::Cut { class, .. }) if class != MessageClass::All => {
             (Some(Capability::MessageClasses), members_of(cut), Any)
         }
@@ -126,7 +127,11 @@ pub fn inject(world: &mut impl OnKernel, fault: Fault) -> Result<(), WorldError>
             }
         }
         // These faults do not involve the kernel. `before_fault` has already applied them.
-        Fault::Stop(_) | Fault::Stall(..) | Fault::Cores(..) | Fault::Install(..) => {}
+        Fault::Stop(_)
+        | Fault::Stall(..)
+        | Fault::Intercept(..)
+        | Fault::Cores(..)
+        | Fault::Install(..) => {}
         Fault::Pause(member) => kernel.pause(host_of(member)),
         Fault::Resume(member) => kernel.resume(host_of(member)),
         Fault::CrashPoint(member, point) => {

@@ -75,6 +75,31 @@ pub struct Program {
     pub on: Option<MemberIndex>,
     /// How many processors it sees in a simulated world, if its statement says so.
     pub cpus: Option<u32>,
+    /// Its part in the test of a Kubernetes controller, if a simulated world must support that.
+    pub kubernetes: Option<KubernetesPart>,
+}
+
+/// What a program does in the test of a Kubernetes controller.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum KubernetesPart {
+    /// It is a controller, and gets a certificate for its webhooks. The world relays its connections to
+    /// [`KubernetesPart::RELAY_PORT`], and adds this token to its requests.
+    Controller {
+        /// The bearer token.
+        token: String,
+    },
+    /// It applies manifests, whose webhooks the world points at a controller.
+    Step {
+        /// The controller's address.
+        webhooks: String,
+    },
+}
+
+impl KubernetesPart {
+    /// The port on which the API server listens.
+    pub const API_PORT: u16 = 6443;
+    /// The port of the API server's host at which a controller finds it without TLS.
+    pub const RELAY_PORT: u16 = 6080;
 }
 
 impl Program {
@@ -209,6 +234,9 @@ pub enum AppEvent {
     Refused(String),
     /// A process has ended after such a refusal. This line of its output best says why.
     LastWords(String),
+    /// An interception has taken effect on a request of the application. The text is the request's verb
+    /// and object.
+    Intercepted(detsim_language::fault::Interception, String),
     /// The application has printed a claim, no earlier than this time.
     Claimed(Time, Claim),
     /// The application does something that ends the run with an error: `floods its output`.

@@ -36,10 +36,24 @@ pub struct SeedResult {
     /// How many obligations each rule checked and exempted.
     #[serde(default)]
     pub obligations: Counts,
+    /// The point of failure that the seed was to try, if it tests a Kubernetes controller.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub point: Option<Point>,
     /// Whether the seed was run twice to check determinism.
     pub repeated: bool,
     /// The source of the generated scenario.
     pub script: String,
+}
+
+/// One of the faults that a sweep tries in turn on a Kubernetes controller.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Point {
+    /// Its place among the points, from 0. `None` if the seed drew its faults at random.
+    pub index: Option<usize>,
+    /// The number of points.
+    pub total: usize,
+    /// Whether the fault has struck. The controller may not have made the request at which it aims.
+    pub has_struck: bool,
 }
 
 impl SeedResult {
@@ -50,6 +64,7 @@ impl SeedResult {
             features: Vec::new(),
             goals: Vec::new(),
             subjects: Vec::new(),
+            point: None,
             requests: Vec::new(),
             obligations: Counts::default(),
             repeated: false,
@@ -93,6 +108,22 @@ pub struct Results {
     pub feature_counts: FeatureCounts,
     /// How many runs were repeated and compared.
     pub repeated: u64,
+    /// For each scenario that tests a Kubernetes controller, what has become of its points of failure.
+    pub points: BTreeMap<String, Points>,
+}
+
+/// The points of failure of one controller.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Points {
+    /// How many there are.
+    pub total: usize,
+    /// Those that a seed has aimed at, each with whether its fault has ever struck.
+    #[serde(skip)]
+    pub aimed: BTreeMap<usize, bool>,
+    /// How many of them have struck.
+    pub tried: usize,
+    /// The number of runs that drew their faults at random.
+    pub random_runs: u64,
 }
 
 impl Results {
@@ -100,6 +131,14 @@ impl Results {
     pub fn add(&mut self, run: SeedResult) {
         self.feature_counts.add(&run);
         self.repeated += u64::from(run.repeated);
+        if let Some(Point { index, total, has_struck }) = run.point {
+            let points = self.points.entry(run.summary.scenario.clone()).or_default();
+            match index {
+                Some(index) => *points.aimed.entry(index).or_default() |= has_struck,
+                None => points.random_runs += 1,
+            }
+            (points.total, points.tried) = (total, points.aimed.values().filter(|it| **it).count());
+        }
         let SeedResult { summary, features, goals, subjects, requests, obligations, .. } = run;
         self.goals.add(&summary, &goals);
         self.requests.add(&summary, &requests);

@@ -35,6 +35,12 @@ pub struct App {
     /// Whether `expect APP exits` or `expect APP log=` tests it. It then need not call etcd.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_expectation: bool,
+    /// Whether it only serves the test of a Kubernetes controller: it has `step` or `built-in`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_helper: bool,
+    /// What `intercept` has done to its requests, each with its time.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub intercepted: Vec<(Time, crate::Situation)>,
     /// When the application first reported a panic, and its message. It may have recovered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub panic: Option<(Time, String)>,
@@ -328,7 +334,7 @@ impl History {
     /// does not count, since it may work on files alone. Nor does one that an expectation names.
     pub fn unconnected_app(&self) -> Option<&App> {
         let is_etcd_used = self.apps.iter().any(|app| self.uses_etcd(app));
-        let mut apps = self.apps.iter().filter(|app| !app.has_expectation);
+        let mut apps = self.apps.iter().filter(|app| !app.has_expectation && !app.is_helper);
         apps.find(|app| !(self.uses_etcd(app) || (is_etcd_used && self.is_linked(app))))
     }
 

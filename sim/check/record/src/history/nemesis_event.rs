@@ -177,6 +177,8 @@ pub enum FaultKind {
     BitRot,
     /// Clocks are wrong.
     Clock,
+    /// A controller's requests to Kubernetes are intercepted.
+    Api,
     /// Not a fault: an operation was requested.
     Operation,
 }
@@ -194,6 +196,7 @@ impl FaultKind {
             | FaultKind::Link
             | FaultKind::Connection
             | FaultKind::HalfOpen
+            | FaultKind::Api
             | FaultKind::Certificate => "network",
             FaultKind::Pause => "pause",
             FaultKind::Processor | FaultKind::Stall | FaultKind::CrashPoint => "process",

@@ -54,4 +54,20 @@ situations! {
     OwnRestart,
     /// a restored cluster
     Restore,
+    /// a failed write
+    FailedWrite,
+    /// a kill right after a write
+    KillAfterWrite,
+    /// a cache that lags
+    LaggingCache,
+    /// an API server whose cache is behind
+    StaleApiServer,
+}
+
+impl Situation {
+    /// Whether only a Kubernetes controller can meet it.
+    pub const fn is_of_controllers(self) -> bool {
+        use Situation::{FailedWrite, KillAfterWrite, LaggingCache, StaleApiServer};
+        matches!(self, FailedWrite | KillAfterWrite | LaggingCache | StaleApiServer)
+    }
 }

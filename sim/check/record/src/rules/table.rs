@@ -705,6 +705,10 @@ rules! {
     NotCalling "app" / "not-calling", Liveness, User;
     => "The application did not recover: {why}"
 
+    /// A Kubernetes controller writes one object 150 times without a pause.
+    EndlessWrites "app" / "endless-writes", Liveness, User;
+    => "The controller triggers itself without end: {why}"
+
     /// After the faults, the objects in Kubernetes differ from those of a run without faults.
     Objects "app" / "objects", Liveness, User;
     => "The controller's objects differ from those of a run without faults: {why}"

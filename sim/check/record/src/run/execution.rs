@@ -117,6 +117,9 @@ pub struct Execution {
     /// How a repetition of the run differed from it, if one did.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub nondeterminism: Option<String>,
+    /// The last read of all Kubernetes objects by each `expect reconciled` and `stand-in TIME quiet`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reconciled: Vec<OpId>,
 }
 
 /// A limit on latency, outages, errors or throughput, and what was measured.
@@ -183,6 +186,9 @@ pub struct Deviation {
     /// The goroutines of a sandboxed etcd that does not stop.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stacks: Vec<Stack>,
+    /// The Kubernetes objects that it is about.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub objects: Vec<crate::kubernetes::Difference>,
 }
 
 /// The kinds of deviations.
@@ -203,6 +209,8 @@ pub enum DeviationKind {
     NotResumed(Activity),
     /// Kubernetes does not have the expected objects.
     OtherObjects,
+    /// A Kubernetes controller kept writing, because each write made it reconcile again.
+    EndlessWrites,
     /// An application repeated a failing call without a pause.
     RetryStorm,
     /// A test on turmoil or madsim panicked or returned an error.
@@ -224,6 +232,7 @@ impl Deviation {
             response: None,
             statement: String::new(),
             stacks: Vec::new(),
+            objects: Vec::new(),
         }
     }
 
@@ -252,6 +261,7 @@ impl Deviation {
                 (rule, self.apps.clone())
             }
             DeviationKind::OtherObjects => (Rule::Objects, self.apps.clone()),
+            DeviationKind::EndlessWrites => (Rule::EndlessWrites, self.apps.clone()),
             DeviationKind::RetryStorm => (Rule::RetryStorm, self.apps.clone()),
             DeviationKind::ApplicationFailed => (Rule::ApplicationFailed, Vec::new()),
             DeviationKind::ApplicationUnfinished => (Rule::ApplicationUnfinished, Vec::new()),

@@ -103,6 +103,7 @@ pub struct Choice {
     /// Where sandboxed programs and their files are found.
     pub(crate) inputs: Arc<Inputs>,
     checkpoints: Option<Arc<Checkpoints>>,
+    pub(crate) references: super::references::References,
     coverage: Option<Arc<RunCoverage>>,
     reverted: Option<Reverted>,
     external: Option<external::Cluster>,
@@ -431,6 +432,13 @@ impl Choice {
     #[must_use]
     pub fn with_checkpoints(&self) -> Choice {
         self.changed(&|choice| choice.checkpoints = Some(Arc::default()))
+    }
+
+    /// Returns the same world for the two runs without faults, which begin alike. The user's criteria
+    /// are for the run that is compared with them.
+    pub(super) fn for_references(&self) -> Choice {
+        let checkpoints = Some(self.checkpoints.clone().unwrap_or_default());
+        Choice { checkpoints, criteria: Criteria::default(), ..self.clone() }
     }
 
     /// Returns the same world for one run in which the sandboxed servers record the lines that they

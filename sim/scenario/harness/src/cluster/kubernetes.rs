@@ -1,8 +1,9 @@
-//! Configures `kube-apiserver` and its clients, much as envtest does. Each application has a token
+//! Configures `kube-apiserver` and its clients, much as envtest does. Each controller has a token
 //! with its own name, so that the audit log tells who has sent a request.
 
 use detsim_language::apps::{ENDPOINTS, replace};
-use detsim_world::Program;
+use detsim_record::kubernetes::USER;
+use detsim_world::{KubernetesPart, Program};
 
 use super::member::Member;
 
@@ -28,7 +29,7 @@ rules:
 const KUBECONFIG: &str = "\
 apiVersion: v1
 kind: Config
-clusters: [{name: detsim, cluster: {server: 'https://HOST:6443', insecure-skip-tls-verify: true}}]
+clusters: [{name: detsim, cluster: {server: 'SERVER', insecure-skip-tls-verify: true}}]
 users: [{name: detsim, user: {token: TOKEN}}]
 contexts: [{name: detsim, context: {cluster: detsim, user: detsim}}]
 current-context: detsim
@@ -38,17 +39,28 @@ current-context: detsim
 ///
 /// Environment variables are appended. Go programs use the first value of a variable, so the user's
 /// own values win.
-pub fn equip(program: &mut Program, name: &str, members: &[Member]) {
+pub fn equip(program: &mut Program, own: &Member, members: &[Member]) {
     let Some(server) = members.iter().find(|host| host.is_api_server()) else { return };
-    let host = replace(&format!("${{{}.host}}", server.name), &program.placeholders);
-    if server.name == name || program.name.ends_with("kubectl") {
+    let address =
+        |host: &Member| replace(&format!("${{{}.host}}", host.name), &program.placeholders);
+    let host = address(server);
+    let is_controller = own.is_controller() && !program.name.ends_with("kubectl");
+    let first_controller = members.iter().find(|host| host.is_controller());
+    program.kubernetes = match first_controller {
+        _ if is_controller => Some(KubernetesPart::Controller { token: own.name.clone() }),
+        Some(first) if own.is_step() => Some(KubernetesPart::Step { webhooks: address(first) }),
+        _ => None,
+    };
+    if !is_controller {
         // These programs are not under test. Fewer garbage collections save a fifth of a run's CPU.
         program.environment.push(("GOGC".to_owned(), "400".to_owned()));
     }
     let mut write = |path: &str, text: String| program.texts.push((path.to_owned(), text));
-    if server.name == name {
-        let tokens =
-            members.iter().map(|member| format!("{0},{0},{0},system:masters\n", member.name));
+    if own.is_api_server() {
+        // The steps share a token, so that the API server's start does not depend on them.
+        let users = members.iter().filter(|host| !host.is_step()).map(|host| &*host.name);
+        let users = users.filter(|name| *name != USER).chain([USER]);
+        let tokens = users.map(|name| format!("{name},{name},{name},system:masters\n"));
         write("etc/kubernetes/tokens.csv", tokens.collect());
         write("etc/kubernetes/audit.yaml", AUDIT_POLICY.to_owned());
         let flags = format!("--etcd-servers={ENDPOINTS} --advertise-address={host} {FLAGS}");
@@ -56,7 +68,12 @@ pub fn equip(program: &mut Program, name: &str, members: &[Member]) {
         // The user's own flags come later, and win.
         program.arguments.splice(..0, flags.split_whitespace().map(str::to_owned));
     } else {
-        write("etc/kubernetes/config", KUBECONFIG.replace("HOST", &host).replace("TOKEN", name));
+        let url = match is_controller {
+            true => format!("http://{host}:{}", KubernetesPart::RELAY_PORT),
+            false => format!("https://{host}:{}", KubernetesPart::API_PORT),
+        };
+        let token = if own.is_step() { USER } else { &own.name };
+        write("etc/kubernetes/config", KUBECONFIG.replace("SERVER", &url).replace("TOKEN", token));
         // Leader election takes its namespace from the file that every pod has.
         write("var/run/secrets/kubernetes.io/serviceaccount/namespace", "default".to_owned());
         program.environment.push(("KUBECONFIG".to_owned(), "/etc/kubernetes/config".to_owned()));

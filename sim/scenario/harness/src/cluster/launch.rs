@@ -22,7 +22,7 @@ pub fn launch(world: &dyn World, members: &[Member], index: MemberIndex, extra: 
     if let Some(settings) = &member.app {
         let mut program =
             Program { on: member.on, ..program(world, members, &member.name, settings) };
-        super::kubernetes::equip(&mut program, &member.name, members);
+        super::kubernetes::equip(&mut program, member, members);
         return Launch { program: Some(Box::new(program)), ..Launch::default() };
     }
     let mut flags =

@@ -222,6 +222,21 @@ impl Member {
         self.is_app_with("kubernetes")
     }
 
+    /// Whether the host runs the kubectl of a user's step.
+    pub fn is_step(&self) -> bool {
+        self.is_app_with("step")
+    }
+
+    /// Whether the host runs Kubernetes' built-in controllers, which are not under test.
+    pub fn is_built_in(&self) -> bool {
+        self.is_app_with("built-in")
+    }
+
+    /// In a run with an API server, whether the host runs a controller under test.
+    pub fn is_controller(&self) -> bool {
+        self.is_app() && !self.is_api_server() && !self.is_step() && !self.is_built_in()
+    }
+
     /// The delay before an application is restarted after an exit. `None` if it is not restarted.
     pub fn restart_delay(&self) -> Option<Duration> {
         self.app.as_ref()?.duration("restart")

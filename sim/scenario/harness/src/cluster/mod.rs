@@ -56,6 +56,8 @@ pub struct Cluster {
     pub faults: ActiveFaults,
     /// Whether any fault has been injected.
     pub was_disturbed: bool,
+    /// Whether `intercept` has been used since the last `heal`.
+    pub is_intercepted: bool,
     /// When a statement, and not an `at` line or a nemesis, last injected a fault.
     pub last_scripted_fault: Option<Time>,
     /// The links whose quality without faults differs from the world's default.

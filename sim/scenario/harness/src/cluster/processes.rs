@@ -384,10 +384,13 @@ impl Control<'_> {
 
     /// Handles an exit of an application other than an orderly stop, as its supervisor would.
     fn handle_app_exit(&mut self, exit: &mut ProcessExit) {
+        let was_disturbed = self.cluster.was_disturbed;
         let member = &mut self.cluster[exit.member];
+        let is_retried = member.is_step() && exit.code != 0 && was_disturbed;
         let is_service = member.is_app_with("service");
         let has_failed_start = is_service && exit.code != 0 && is_failed_start(self.history, exit);
-        let restart = member.restart_delay().or(has_failed_start.then_some(SERVICE_RESTART));
+        let restart =
+            member.restart_delay().or((has_failed_start || is_retried).then_some(SERVICE_RESTART));
         exit.expected = restart.is_some() || (is_service && exit.requested);
         if has_failed_start {
             exit.causes.push(ExitCause::FailedStart);

@@ -12,6 +12,7 @@ mod disk;
 mod follow_up;
 mod heal;
 pub mod injection;
+pub mod interception;
 mod kill;
 mod link;
 pub mod nemesis;
@@ -40,6 +41,7 @@ const ALL: &[Kind] = &[
     link::KIND,
     connection::KIND,
     resolve::KIND,
+    interception::KIND,
     certificate::KIND,
     disk::KIND,
     damage::KIND,
@@ -69,6 +71,7 @@ pub fn injection_of(action: &mut Action) -> Injection<'_> {
         Action::HalfOpen(sides) => connection::half_open(sides),
         Action::Heal(None) => heal::heal(),
         Action::Heal(Some(sides)) => partition::heal(sides),
+        Action::Intercept(targets, how) => interception::intercept(targets, how),
         Action::Kill(targets) => kill::kill(targets),
         Action::KillAt(targets, point) => crash_point::kill_at(targets, *point),
         Action::Link(sides, settings) => link::link(sides, settings),

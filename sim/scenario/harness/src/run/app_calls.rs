@@ -15,6 +15,8 @@ use super::nemesis::kind_of_call;
 use super::runner::Runner;
 use super::script::apps::declaration;
 use super::supervisor::systemctl;
+use crate::cluster::{Control, Source};
+use crate::faults::interception::note_struck;
 use crate::stop::Stop;
 
 /// A call that fails this often in one window of `STORM_WITHIN` is a retry storm. The windows do
@@ -38,7 +40,7 @@ pub struct AppCalls {
     /// call.
     failures: BTreeMap<(usize, String), Failures>,
     counted_since: Time,
-    /// Whether a retry storm has ended the run.
+    /// Whether a retry storm or endless writes have ended the run.
     pub has_stormed: bool,
 }
 
@@ -166,6 +168,12 @@ pub fn app_event(
     event: AppEvent,
 ) -> Result<(), Stop> {
     note_call(runner, host, &event);
+    let answered = match &event {
+        AppEvent::Claimed(_, Claim::Request(request)) if request.code.is_some() => {
+            Some(request.clone())
+        }
+        _ => None,
+    };
     // Recording the event closes its call, so the operation is looked up first.
     let failed = failed_call(&event).and_then(|id| runner.app_calls.open.get(id).copied());
     let index = app_index(runner, host);
@@ -173,7 +181,7 @@ pub fn app_event(
     if let Some(op) = failed {
         note_failure(runner, index, op)?;
     }
-    Ok(())
+    answered.map_or(Ok(()), |request| super::kubernetes::note_answered(runner, &request))
 }
 
 /// Adds an event to the history, or carries out what it asks for. `index` is that of its
@@ -231,6 +239,12 @@ fn record(runner: &mut Runner<'_>, index: usize, event: AppEvent) -> Result<(), 
         AppEvent::LastWords(words) => note_last_words(app, &words),
         AppEvent::Claimed(earliest, claim) => {
             app.claims.push(TimedClaim { earliest, latest: now, claim });
+        }
+        AppEvent::Intercepted(how, request) => {
+            let host = host.expect("only an application with a host is relayed");
+            let mut control = Control { source: Source::Schedule, ..runner.control() };
+            let met = note_struck(&mut control, host, &how, &request)?;
+            runner.history.apps[index].intercepted.push((now, met));
         }
         AppEvent::Commanded(id, line) => {
             // Any command may be part of a restore, after which the script expects the revision to

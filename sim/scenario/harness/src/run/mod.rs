@@ -11,6 +11,7 @@ mod app_calls;
 mod audit;
 mod calls;
 mod detached;
+pub mod kubernetes;
 pub mod measure;
 mod memory;
 mod obstacles;
@@ -97,7 +98,19 @@ pub fn record(
     world: &mut dyn World,
     advance: &mut Advance<'_>,
 ) -> Observed {
+    record_against(kubernetes::Reference::default(), registry, setup, world, advance)
+}
+
+/// Like [`record`], with the objects that `expect reconciled` requires.
+pub fn record_against(
+    reference: kubernetes::Reference,
+    registry: &Registry,
+    setup: &Setup<'_>,
+    world: &mut dyn World,
+    advance: &mut Advance<'_>,
+) -> Observed {
     let mut runner = Runner::new(world, advance, setup);
+    runner.kubernetes.reference = reference;
     let options = runner.options.clone();
     runner.supervisors.read_launcher = registry.read_launcher;
     let mut interpreter = Interpreter::new(*registry, setup.script);
@@ -365,6 +378,9 @@ fn finish_execution(runner: &mut Runner<'_>, ending: Ending) -> Execution {
         if effects.since(&EffectCounts::default(), FaultEffect::ThreadStalled) == 0 {
             omissions.leave_out(&action, "never happened");
         }
+    }
+    for (_, action) in std::mem::take(&mut omissions.interceptions) {
+        omissions.leave_out(&action, "never happened: the controller made no such request");
     }
     let omissions = omissions.finish(&runner.traffic.unanswered());
     Execution { ending, omissions, ..std::mem::take(&mut runner.execution) }

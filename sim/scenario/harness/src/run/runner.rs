@@ -21,6 +21,7 @@ use super::Setup;
 use super::app_calls::{AppCalls, app_event};
 use super::audit::{self, Audits};
 use super::detached::{PendingRequest, answered};
+use super::kubernetes::Kubernetes;
 use super::memory::{KEPT_MAX_GB, MEASURED_MAX_GB, MemoryUsage};
 use super::schedule::{Schedule, do_asked, do_scheduled};
 use super::supervisor::{self, Supervisors};
@@ -95,6 +96,7 @@ pub struct Runner<'w> {
     pub schedule: Schedule,
     pub traffic: Traffic,
     pub app_calls: AppCalls,
+    pub kubernetes: Kubernetes,
     pub supervisors: Supervisors,
     /// The requests of `at` lines and nemeses that are in flight.
     pub detached: BTreeMap<OpId, PendingRequest>,
@@ -159,6 +161,7 @@ impl<'w> Runner<'w> {
             schedule: Schedule::default(),
             traffic,
             app_calls: AppCalls::default(),
+            kubernetes: Kubernetes::new(setup.script),
             supervisors: Supervisors::default(),
             detached: BTreeMap::new(),
             watches: Watches::default(),

@@ -109,6 +109,11 @@ syntax! {
     "stall n1 never": "stops delaying a server's threads"
     Action::Stall(targets, None) = ["stall" {targets: TARGETS} "never"], members targets;
 
+    "intercept a1 fail=\"create jobs\" count=2": "fails a controller's second creation of a Job"
+    "intercept a1 lag=configmaps": "holds back the events of its watches of a resource"
+    Action::Intercept(targets, how) = ["intercept" {targets: TARGETS} {how: INTERCEPTION}],
+        needs [Apps, VirtualTime];
+
     "resolve p1.test to=n1" or "dns" "hosts": "points a DNS name at a host; `to=nobody` removes it"
     Action::Resolve(name, to) = ["resolve" {name: HOST_NAME} {to: Set("to", ADDRESS)}],
         needs [HostNames];
@@ -242,6 +247,28 @@ syntax! {
     CrashPoint { side: Side::After, occasion, count, power, names_only, back } =
         [{occasion: Set("after", TRIGGER)} {count: COUNT} {power: POWER}
         {names_only: Switch("names-only")} {back: BACK}];
+}
+
+const WRITE: Check<Word<String>> = Check(
+    QUOTED,
+    |text| {
+        let verbs = ["create", "update", "patch", "delete", "deletecollection"];
+        text.split_once(' ').is_some_and(|(verb, _)| verbs.contains(&verb))
+    },
+    "name a write by its verb and resource, as in `\"create jobs\"` or `\"update widgets/status\"`",
+);
+
+syntax! {
+    const INTERCEPTION: Interception;
+    Interception::Write { fate: WriteFate::Fails, request, count } =
+        [{request: Set("fail", WRITE)} {count: COUNT}];
+    Interception::Write { fate: WriteFate::LosesResponse, request, count } =
+        [{request: Set("lose-response", WRITE)} {count: COUNT}];
+    Interception::Write { fate: WriteFate::Kills, request, count } =
+        [{request: Set("kill-after", WRITE)} {count: COUNT}];
+    Interception::Lag(resource) = [{resource: Set("lag", TEXT)}];
+    Interception::StaleAt(revision) = [{revision: Set("stale-at", INTEGER)}];
+    Interception::StaleAfter(step) = [{step: Set("stale-after", TEXT)}];
 }
 
 syntax! {

@@ -58,6 +58,9 @@ syntax! {
     "expect objects \"Pod default/web-*\"": "Kubernetes must end up with exactly these objects"
     Expect::Objects(objects) = ["objects" {objects: Or(Many(QUOTED), Vec::new())}];
 
+    "expect reconciled": "Kubernetes must end up with the objects that it has without faults"
+    Expect::Reconciled = ["reconciled"], needs [crate::capability::Capability::Apps];
+
     "expect p99 put < 20ms": "limits latency; `outage`, `errors` and `throughput` work alike"
     Expect::Performance(expectation) = [{expectation: PERFORMANCE}];
 

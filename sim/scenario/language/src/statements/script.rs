@@ -149,6 +149,11 @@ syntax! {
     "collect-garbage": "deletes the objects whose owners are gone, as Kubernetes' collector does"
     Statement::CollectGarbage = ["collect-garbage"];
 
+    "stand-in 10s": "lets time pass, while detsim stands in for that collector and for the kubelets"
+    "stand-in 30s quiet": "does so until no object has changed for that long"
+    Statement::StandIn { time, is_quiet } = ["stand-in" {time: DURATION} {is_quiet: Switch("quiet")}],
+        needs [Apps];
+
     "converge within=10s": "waits until all members serve clients and have caught up"
     "converge except n3": "requires that of all running members but these"
     Statement::Converge { within, except } = ["converge" {within: WITHIN} {except: EXCEPT}],
@@ -430,6 +435,9 @@ fn check_app(parser: &Parser, settings: &Settings) -> Valid {
     }
     if settings.number("cpus").is_some_and(|cpus| !(1..=CORES_MAX.into()).contains(&cpus)) {
         return Err(format!("`cpus=` must be from 1 to {CORES_MAX}"));
+    }
+    if settings.has("ignore") && !settings.has("kubernetes") {
+        return Err("`ignore=` belongs to the application with `kubernetes`".to_owned());
     }
     match settings.text("on") {
         Some(host) if !parser.members.iter().any(|member| member == host) => {

@@ -67,6 +67,7 @@ fn depends_on(unmet: &Statement, earlier: &Statement) -> bool {
             | Expect::Ready { .. }
             | Expect::Resumes { .. }
             | Expect::Objects(_)
+            | Expect::Reconciled
             | Expect::NoLog { .. }
             | Expect::SameData { .. }
             | Expect::SameCluster { .. }

@@ -1,6 +1,7 @@
 //! Runs users' applications in the sandbox, beside the members of the loop or the sandbox world.
 
 mod disks;
+mod kubernetes;
 mod sidecars;
 mod world;
 
@@ -18,6 +19,7 @@ use detsim_servers::tls::Tls;
 use detsim_world::{AppEvent, Program, WorldError, WorldEvent};
 
 use self::disks::Databases;
+use self::kubernetes::Relay;
 use self::sidecars::Commands;
 use crate::affinity::Pinned;
 use crate::process::{
@@ -56,6 +58,8 @@ pub struct WithApps<W> {
     checksums_read: BTreeSet<String>,
     /// The commands that sidecars have forwarded, and that wait for an answer.
     commands: Commands,
+    /// The relay between Kubernetes controllers and their API server.
+    relay: Relay,
 }
 
 #[derive(Debug, Default)]
@@ -94,6 +98,7 @@ impl<W: OnKernel> WithApps<W> {
             cpu_time: Duration::ZERO,
             checksums_read: BTreeSet::new(),
             commands: Commands::default(),
+            relay: Relay::default(),
         }
     }
 
@@ -158,6 +163,7 @@ impl<W: OnKernel> WithApps<W> {
         assert!(self.app(host).process.is_none(), "the runner starts one process at a time");
         let mut command = Command { wipes_disk, ..self.command(program)? };
         self.equip_sidecar(host, &mut command);
+        self.equip_for_kubernetes(host, program, &mut command);
         let process = Process::launch(self.testbed_mut(), host, command);
         let process = process.map_err(|unavailable| self.unsupported(&unavailable.0, host))?;
         self.testbed_mut().hosts[host].exit = None;
@@ -198,6 +204,7 @@ impl<W: OnKernel> WithApps<W> {
                 self.app(host).output.write(stream, &bytes, app::When { earliest: now, now })
             }
             Report::Traffic(socket, traffic) => self.decode_traffic((host, socket), traffic),
+            Report::Relayed(socket, traffic) => return self.pass_on((host, socket), traffic),
             Report::Refused(what) => {
                 self.app(host).was_refused = true;
                 vec![AppEvent::Refused(what)]
@@ -274,6 +281,7 @@ impl<W: OnKernel> WithApps<W> {
         process.write_back(&self.testbed().kernel);
         self.checksums_read.extend(process.files_read().iter().cloned());
         self.commands.forget(host);
+        self.relay.forget(host);
         self.find_databases(host);
         self.cpu_time += process.cpu_time();
         let now = self.inner.now();

@@ -57,6 +57,11 @@ impl<W: OnKernel> OnKernel for WithApps<W> {
             }
             return Ok(());
         }
+        if let Fault::Intercept(hosts, interception) = fault {
+            self.testbed_mut().fact(format!("{fault:?}"));
+            self.intercept(hosts, interception.as_ref());
+            return Ok(());
+        }
         if let Fault::PowerLoss(hosts) = fault {
             // Applications end before members, whatever the order of the hosts.
             for host in Vec::from_iter(self.apps.keys().copied()) {

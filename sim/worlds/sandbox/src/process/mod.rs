@@ -97,6 +97,8 @@ pub struct Command {
     pub reverted: Option<Reverted>,
     /// Whether the traffic on the connections that the program dials is reported.
     pub is_tapped: bool,
+    /// Whether its connections to `KubernetesPart::RELAY_PORT` go through the world's relay.
+    pub is_relayed: bool,
     /// How long it waits before its first instruction, unless it gets a signal.
     pub delay: Duration,
     /// How many processors it sees, if not `CPUS`.
@@ -229,6 +231,8 @@ pub enum Report {
     Printed(u32, Vec<u8>),
     /// Traffic on the socket with this number, if the process is tapped.
     Traffic(u32, Traffic),
+    /// Bytes on a relayed socket, which have not reached the other side yet, or the socket's end.
+    Relayed(u32, Traffic),
     /// It has made a file durable.
     Synced,
     /// A thread has stalled: its ID, the length of the stall, and its stack.
@@ -317,7 +321,7 @@ impl Process {
             next_turn,
             has_news: false,
             step_at: Time::NEVER,
-            sockets: Sockets::new(is_tapped),
+            sockets: Sockets::new(is_tapped, command.is_relayed),
             files,
             refused: BTreeSet::new(),
             has_executed: false,
@@ -577,6 +581,8 @@ impl Process {
             }
             Call::Connect { socket, address } => self.connect(kernel, socket, address),
             Call::Send { socket, bytes } => self.send(kernel, socket, bytes, reports),
+            // The relay has taken the bytes at once.
+            Call::Consume { socket, .. } if self.sockets.is_relayed(socket) => {}
             Call::Consume { socket, count } => {
                 self.sockets.on_connection(socket, |id| kernel.consume(id, count))
             }

@@ -1,6 +1,6 @@
 //! Maps a guest's sockets to the kernel's TCP. A socket's token is the guest's number for it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use detsim_guest::protocol::{self, Address, NAME_SERVER, Reply};
 use detsim_hosts::{Event, Kernel, Task};
 use detsim_kernel::HostId;
 use detsim_kernel::net::{CloseReason, KeepAlive, SocketId, Timeouts};
+use detsim_world::KubernetesPart;
 
 use super::{Process, Report, Traffic, dns};
 
@@ -36,11 +37,19 @@ pub struct Sockets {
     accepted: u32,
     /// If the process is tapped: the sockets that it has dialed, each with whether it is connected.
     dialed: Option<BTreeMap<u32, bool>>,
+    /// If the process has a relay: the sockets that go through it.
+    relayed: Option<BTreeSet<u32>>,
 }
 
 impl Sockets {
-    pub fn new(is_tapped: bool) -> Sockets {
-        Sockets { dialed: is_tapped.then(BTreeMap::new), ..Sockets::default() }
+    pub fn new(is_tapped: bool, is_relayed: bool) -> Sockets {
+        let (dialed, relayed) = (is_tapped.then(BTreeMap::new), is_relayed.then(BTreeSet::new));
+        Sockets { dialed, relayed, ..Sockets::default() }
+    }
+
+    /// Whether the world's relay stands between the guest and this socket's connection.
+    pub fn is_relayed(&self, socket: u32) -> bool {
+        self.relayed.as_ref().is_some_and(|relayed| relayed.contains(&socket))
     }
 
     /// The report of some traffic, if it is on a connection that is tapped. `Connected` marks the
@@ -162,7 +171,14 @@ impl Process {
             if let Some(dialed) = &mut self.sockets.dialed {
                 dialed.insert(socket, false);
             }
-            Socket::Connection(kernel.connect(self.host, self.on_network(standard(to)), socket))
+            let mut to = standard(to);
+            if let Some(relayed) = &mut self.sockets.relayed
+                && to.port() == KubernetesPart::RELAY_PORT
+            {
+                relayed.insert(socket);
+                to.set_port(KubernetesPart::API_PORT);
+            }
+            Socket::Connection(kernel.connect(self.host, self.on_network(to), socket))
         };
         self.sockets.open.insert(socket, opened);
     }
@@ -175,6 +191,9 @@ impl Process {
         reports: &mut Vec<Report>,
     ) {
         let bytes = Bytes::from(bytes);
+        if self.sockets.is_relayed(socket) {
+            return reports.push(Report::Relayed(socket, Traffic::Sent(bytes)));
+        }
         reports.extend(self.sockets.tap(socket, || Traffic::Sent(bytes.clone())));
         match self.sockets.open.get_mut(&socket).expect("a guest sends on open sockets") {
             Socket::Connection(id) => {
@@ -192,7 +211,24 @@ impl Process {
         }
     }
 
+    /// Sends the relay's bytes on a relayed socket, unless the guest has closed it.
+    pub fn relay(&self, kernel: &mut Kernel, socket: u32, bytes: Vec<u8>) {
+        self.sockets.on_connection(socket, |id| kernel.write(id, bytes.into()));
+    }
+
+    /// Gives the guest the relay's bytes on a relayed socket. `None` tells it of a reset.
+    pub fn deliver(&mut self, kernel: &mut Kernel, socket: u32, bytes: Option<Vec<u8>>) {
+        if self.sockets.is_relayed(socket) {
+            let reset = protocol::Event::Closed { socket, errno: ECONNRESET.0 };
+            let event = bytes.map_or(reset, |bytes| protocol::Event::Received { socket, bytes });
+            self.notify(kernel, &event);
+        }
+    }
+
     pub(super) fn close(&mut self, kernel: &mut Kernel, socket: u32, reports: &mut Vec<Report>) {
+        if self.sockets.relayed.as_mut().is_some_and(|relayed| relayed.remove(&socket)) {
+            reports.push(Report::Relayed(socket, Traffic::Closed));
+        }
         reports.extend(self.sockets.tap(socket, || Traffic::Closed));
         if let Some(dialed) = &mut self.sockets.dialed {
             dialed.remove(&socket);
@@ -235,6 +271,10 @@ impl Process {
             }
             Event::Bytes(id, bytes) => {
                 let socket = *kernel.token(id);
+                if self.sockets.is_relayed(socket) {
+                    kernel.consume(id, bytes.len() as _);
+                    return reports.push(Report::Relayed(socket, Traffic::Received(bytes)));
+                }
                 reports.extend(self.sockets.tap(socket, || Traffic::Received(bytes.clone())));
                 protocol::Event::Received { socket, bytes: bytes.into() }
             }
@@ -247,6 +287,9 @@ impl Process {
                 };
                 let socket = *kernel.token(id);
                 reports.extend(self.sockets.tap(socket, || Traffic::Closed));
+                if self.sockets.is_relayed(socket) {
+                    reports.push(Report::Relayed(socket, Traffic::Closed));
+                }
                 protocol::Event::Closed { socket, errno }
             }
             Event::Task(Task::Datagram(datagram)) => {

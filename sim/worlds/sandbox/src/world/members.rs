@@ -407,7 +407,8 @@ impl SandboxWorld {
             }
             // The observer reads only the WALs of servers. Only applications are tapped, and only
             // their refusals are recorded. A server or a tool just gets the error number.
-            (Report::Synced, None) | (Report::Traffic(..) | Report::Refused(_), _) => {}
+            (Report::Synced, None)
+            | (Report::Traffic(..) | Report::Relayed(..) | Report::Refused(_), _) => {}
             (Report::Stalled(thread, span, stack), _) => self.stalled(member, thread, span, &stack),
             (Report::Exited(status), _) => self.exited(member, status),
             (Report::Unsupported(mut what, stack), _) => {

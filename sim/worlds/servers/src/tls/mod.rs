@@ -23,9 +23,12 @@ pub struct ClientFiles {
     pub insecure_skip_tls_verify: bool,
 }
 
-const AUTHORITY: &str = "ca.pem";
-const CERTIFICATE: &str = "certificate.pem";
-const KEY: &str = "key.pem";
+/// The file of [`Tls::files`] with the authority's certificate.
+pub const AUTHORITY: &str = "ca.pem";
+/// The file with the shared certificate.
+pub const CERTIFICATE: &str = "certificate.pem";
+/// The file with that certificate's key.
+pub const KEY: &str = "key.pem";
 
 /// The flags that make a member require certificates from clients and peers. `directory` must
 /// contain the files of [`Tls::files`].

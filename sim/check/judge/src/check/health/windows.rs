@@ -140,6 +140,8 @@ fn add_lasting_faults(history: &History, windows: &mut Vec<Window>) {
             FaultKind::Clock | FaultKind::DiskError | FaultKind::Damage | FaultKind::CrashPoint => {
                 continue;
             }
+            // No member notices this fault.
+            FaultKind::Api => continue,
             FaultKind::Connection
             | FaultKind::HalfOpen
             | FaultKind::Stop

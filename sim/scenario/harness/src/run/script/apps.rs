@@ -34,6 +34,8 @@ pub fn add_app(
         .note_host(host, Member { name: name.to_owned(), app, on, ..Member::default() });
     let index = app_index(runner, Some(host));
     runner.history.apps[index].line = line;
+    runner.history.apps[index].is_helper =
+        runner.cluster[host].is_step() || runner.cluster[host].is_built_in();
     if runner.world.simulation().is_none() {
         // Only a simulation sees connections between applications. Elsewhere, an application is
         // assumed to call those that its command names.
@@ -112,7 +114,7 @@ pub fn note_idle_apps(runner: &mut Runner<'_>) {
         let has_other_work = is_called || !app.callees.is_empty() || member.on.is_some();
         let may_have_called =
             app.unread.is_some() || !app.clients.is_empty() || !app.claims.is_empty();
-        if may_have_called || (member.launch.is_some() && has_other_work) {
+        if may_have_called || app.is_helper || (member.launch.is_some() && has_other_work) {
             continue;
         }
         let why = match runner.history.own_exits().rfind(|exit| exit.member == host) {

@@ -80,6 +80,7 @@ pub fn expect(runner: &mut Runner<'_>, expect: &mut Expect) -> Result<(), Stop> 
             expect_resumption(runner, &hosts, *activity, prefix.as_deref(), except.unwrap_or(0))?;
         }
         Expect::Objects(objects) => expect_objects(runner, objects)?,
+        Expect::Reconciled => super::objects::expect_reconciled(runner)?,
         Expect::Ready { targets, within } => {
             let members = runner.name_targets(targets)?;
             await_condition(runner, *within, Rule::ExpectReady, &written, |runner| {

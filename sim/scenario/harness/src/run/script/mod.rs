@@ -136,7 +136,9 @@ impl Interpreter {
             Statement::WarmUp(time) => performance::warm_up(runner, *time)?,
             Statement::Preload(origin) => preload(runner, origin)?,
             Statement::Settle | Statement::Check { .. } => settle(runner)?,
-            Statement::CollectGarbage => _ = objects::collect_garbage(runner)?,
+            Statement::CollectGarbage => objects::collect_garbage(runner)?,
+            Statement::StandIn { time, is_quiet: false } => objects::stand_in(runner, *time)?,
+            Statement::StandIn { time, is_quiet: true } => objects::await_quiet(runner, *time)?,
             Statement::Converge { within, except } => {
                 let excepted =
                     if except.is_empty() { vec![] } else { runner.name_targets(except)? };

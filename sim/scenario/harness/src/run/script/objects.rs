@@ -1,75 +1,103 @@
-//! Implements `expect objects`, which waits until a Kubernetes controller has created exactly the
-//! given objects.
+//! Implements the statements that wait for a Kubernetes controller, and compare its objects with the
+//! expected ones.
 
 use std::time::Duration;
 
-use detsim_record::kubernetes::{Object, REGISTRY};
-use detsim_record::{Call, DeleteRange, Deviation, DeviationKind, Time, words};
+use detsim_record::kubernetes::{Difference, Flaw};
+use detsim_record::{Deviation, DeviationKind, FaultEvent, Rule, Time};
 
-use super::resumption::read_prefix;
 use crate::cluster::member::{Member, Restart};
+use crate::run::kubernetes::{Expected, describe, tend};
 use crate::run::runner::Runner;
 use crate::stop::Stop;
 
 /// How long a controller may take. After a minute of failures, its backoff is about a minute.
 const PATIENCE: Duration = Duration::from_secs(180);
-/// The interval between reads. The objects must be as expected in two consecutive reads.
-const POLL: Duration = Duration::from_secs(4);
+/// The interval between two rounds of the stand-ins.
+const POLL: Duration = Duration::from_millis(500);
+/// A controller counts as finished if nobody has written for this long.
+const CALM: Duration = Duration::from_secs(4);
+/// Some controllers write all the time. After this long, they count as finished too.
+const CALM_WITHIN: Duration = Duration::from_secs(30);
+/// Objects that never stop changing are taken as they are after this many periods of quiet.
+const QUIET_PERIODS: u32 = 5;
 /// The number of differences that a message lists at most.
 const SHOWN: usize = 3;
-/// The length to which a message shortens the content of an object.
-const CONTENT_SHOWN: usize = 120;
 
-/// How a stored object differs from the expected ones. The variants are sorted so that a flaw that
-/// probably causes others comes first. The record gets a variant's name in lower case.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Flaw {
-    Finalizer,
-    Duplicate,
-    Missing,
-    Orphan,
-    Outdated,
+/// Implements `collect-garbage`.
+pub fn collect_garbage(runner: &mut Runner<'_>) -> Result<(), Stop> {
+    runner.kubernetes.is_outdated = true;
+    tend(runner).map(drop)
 }
 
-/// One difference between the stored objects and the expected ones.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Difference {
-    flaw: Flaw,
-    /// The object's kind and name.
-    object: String,
-    /// What is wrong with the object, such as "is missing".
-    what: String,
+/// Lets a little time pass, and then the stand-ins work. Returns whether the objects were read again.
+fn poll(runner: &mut Runner<'_>) -> Result<bool, Stop> {
+    runner.pass(POLL)?;
+    tend(runner)
 }
 
-/// Does the work of the Kubernetes garbage collector, which is not part of the API server. Returns
-/// the objects that are not garbage. Garbage with a finalizer is left in etcd, because Kubernetes
-/// would not delete it at once either.
-pub fn collect_garbage(runner: &mut Runner<'_>) -> Result<Vec<Object>, Stop> {
-    let is_read = read_prefix(runner, REGISTRY)?;
-    if !is_read {
-        return Err(Stop::CutShort(
-            "the Kubernetes objects cannot be checked, because etcd does not respond".into(),
-        ));
+/// Implements `stand-in TIME`.
+pub fn stand_in(runner: &mut Runner<'_>, time: Duration) -> Result<(), Stop> {
+    let until = runner.world.now().after(time);
+    while runner.world.now() < until {
+        poll(runner)?;
     }
-    let keys = runner.history.registry_reads().last().expect("they were read").to_vec();
-    for garbage in Object::garbage(&keys) {
-        if Object::read(garbage).is_some_and(|object| object.metadata("finalizers").is_null()) {
-            let delete = DeleteRange::key(garbage.key.clone());
-            let via = runner.control().any_ready(None);
-            runner.query(via, Call::DeleteRange(delete))?;
+    Ok(())
+}
+
+/// Implements `stand-in TIME quiet`.
+pub fn await_quiet(runner: &mut Runner<'_>, time: Duration) -> Result<(), Stop> {
+    let (began, mut state) = (runner.world.now(), Vec::new());
+    let mut changed = began;
+    while runner.world.now() < changed.after(time).min(began.after(time * QUIET_PERIODS)) {
+        if poll(runner)? {
+            let new = runner.kubernetes.compared_fields();
+            if std::mem::replace(&mut state, new) != state {
+                changed = runner.world.now();
+            }
         }
     }
-    Ok(Object::all(&keys))
+    runner.execution.reconciled.push(runner.kubernetes.note_reconciled());
+    Ok(())
 }
 
-/// Fails unless the stored objects become the expected ones in time, and are still so at the next
-/// read. The statement is impossible while a fault is active or a controller is down.
-pub fn expect_objects(runner: &mut Runner<'_>, expected: &[String]) -> Result<(), Stop> {
-    // A controller is an application with `restart=`. One that is down counts as stopped, unless it
-    // is marked to be started again.
-    let is_stopped = |host: &Member| {
-        host.restart_delay().is_some() && !host.is_up() && host.restart != Restart::ByHeal
+/// Implements `expect reconciled`.
+pub fn expect_reconciled(runner: &mut Runner<'_>) -> Result<(), Stop> {
+    let Some(expected) = runner.kubernetes.reference.next() else {
+        // What has ended the runs without faults may then show in this one.
+        await_quiet(runner, CALM_WITHIN)?;
+        let why = runner.kubernetes.reference.why_missing();
+        return Err(Stop::CutShort(format!("the objects cannot be compared, because {why}")));
     };
+    await_objects(runner, &expected)?;
+    runner.execution.reconciled.push(runner.kubernetes.note_reconciled());
+    Ok(())
+}
+
+/// Implements `expect objects`.
+pub fn expect_objects(runner: &mut Runner<'_>, listed: &[String]) -> Result<(), Stop> {
+    await_objects(runner, &Expected::listed(listed))
+}
+
+/// Whether a host's program has ended, and is to be started again.
+fn is_returning(host: &Member) -> bool {
+    !host.is_up() && host.restart == Restart::ByHeal
+}
+
+/// The time by which a controller that was started again has had its turn: it may have to wait for a
+/// Lease first.
+fn resumed_by(runner: &Runner<'_>) -> Time {
+    let is_restart = |event: &FaultEvent| matches!(event, FaultEvent::Started(host) if runner.cluster[*host].is_controller() && runner.cluster[*host].starts > 1);
+    let last =
+        runner.history.nemesis_events.iter().rfind(|it| it.fault_events.iter().any(is_restart));
+    last.map_or(Time::ZERO, |event| event.at.after(runner.kubernetes.lease + 2 * CALM))
+}
+
+/// Fails unless the objects are the expected ones in time, at a moment when the user's steps and the
+/// controller have finished. That is impossible while a fault is active or a controller is down.
+fn await_objects(runner: &mut Runner<'_>, expected: &Expected) -> Result<(), Stop> {
+    let is_stopped =
+        |host: &Member| host.restart_delay().is_some() && !host.is_up() && !is_returning(host);
     let has_fault =
         runner.history.facts().faults.lasting.iter().any(|fault| fault.to == Time::NEVER);
     if has_fault || runner.cluster.members.iter().any(is_stopped) {
@@ -77,141 +105,64 @@ pub fn expect_objects(runner: &mut Runner<'_>, expected: &[String]) -> Result<()
              before this line";
         return Err(Stop::Impossible(why.to_owned()));
     }
-    let until = runner.world.now().after(PATIENCE);
-    let mut was_right = false;
+    let (began, mut found) = (runner.world.now(), None);
+    runner.kubernetes.is_outdated = true;
     loop {
-        runner.pass(POLL)?;
-        let found = differences(&collect_garbage(runner)?, expected);
-        if found.is_empty() && was_right {
+        if poll(runner)? {
+            found = None;
+        }
+        let now = runner.world.now();
+        let is_busy = |host: &Member| is_returning(host) || (host.is_step() && host.is_up());
+        let is_busy = runner.cluster.members.iter().any(is_busy);
+        let calm_from = runner.kubernetes.last_write.max(began).after(CALM);
+        let is_finished =
+            !is_busy && calm_from.min(began.after(CALM_WITHIN)).max(resumed_by(runner)) <= now;
+        let is_late = now >= began.after(PATIENCE);
+        if !is_finished && !is_late {
+            continue;
+        }
+        let found = found.get_or_insert_with(|| runner.kubernetes.differences(expected));
+        if !found.is_empty() && is_late {
+            runner.execution.deviations.push(deviation(runner, found));
+            return Err(Stop::Failed);
+        } else if found.is_empty() && !is_finished {
+            let what = "the controller or the user's kubectl keeps exiting after the faults";
+            return Err(runner.unmet(Rule::ExpectRunning, what.to_owned()));
+        } else if found.is_empty() {
             runner.execution.met.push("Kubernetes held the expected objects".to_owned());
             return Ok(());
         }
-        was_right = found.is_empty();
-        if !was_right && runner.world.now() >= until {
-            runner.execution.deviations.push(deviation(runner, &found, until));
-            return Err(Stop::Failed);
-        }
     }
 }
 
-/// The deviation for the differences that were left at the time `until`. There must be at least
-/// one.
-fn deviation(runner: &Runner<'_>, found: &[Difference], until: Time) -> Deviation {
-    let history = &runner.history;
+/// The deviation for some differences. There must be at least one.
+fn deviation(runner: &Runner<'_>, found: &[Difference]) -> Deviation {
     let Difference { flaw, object, .. } = &found[0];
-    let kind = object.split(' ').next().unwrap_or_default();
-    let mut clauses = Vec::from_iter(
-        found
-            .iter()
-            .take(SHOWN)
-            .map(|difference| format!("{} {}", difference.object, difference.what)),
-    );
+    let mut clauses = Vec::from_iter(found.iter().take(SHOWN).map(describe));
     if found.len() > SHOWN {
         clauses.push(format!("{} more differ", found.len() - SHOWN));
     }
-    // The deviation is attributed to the running application that has written last.
-    let requests = history.api_server().into_iter().flat_map(|server| server.api_requests());
-    let mut writes = requests.rev().filter(|(_, request)| request.kind() == "write");
-    let running_app = |user: &str| {
-        runner.cluster.index_of(user).ok().filter(|host| runner.cluster[*host].is_up())
+    let writes = runner.history.api_writes();
+    let by_controller = |write: &detsim_record::kubernetes::Write<'_>| {
+        let host = runner.cluster.index_of(&write.request?.user).ok()?;
+        runner.cluster[host].is_controller().then_some((write.at, host))
     };
-    let last_write = writes.find_map(|(at, request)| Some((at, running_app(&request.user)?)));
-    // The HTML report opens at this time, which is just after the last fault or write.
-    let at = history.facts().disturbances().chain(last_write.map(|(at, _)| at)).max();
+    // The report opens at the last change of the object, or else of any object.
+    let mut changes = writes.iter().rev().filter(|write| write.version.is_some());
+    let is_own = |it: &detsim_record::kubernetes::Version| it.object().name() == *object;
+    let own = changes
+        .clone()
+        .filter(|write| write.version.as_ref().is_some_and(is_own))
+        .find_map(by_controller);
+    let own = own.filter(|_| *flaw == Flaw::Duplicate);
+    let last = own.or_else(|| changes.find_map(by_controller));
+    let disturbed = runner.history.facts().disturbances().filter(|_| own.is_none()).max();
+    let at = disturbed.max(last.map(|(at, _)| at)).map_or(runner.world.now(), |at| at.after(POLL));
+    let kind = object.split(' ').next().unwrap_or_default();
     Deviation {
-        apps: Vec::from_iter(last_write.map(|(_, host)| host)),
+        apps: Vec::from_iter(last.map(|(_, host)| host)),
         detail: Some(format!("{} {kind}", format!("{flaw:?}").to_lowercase())),
-        ..Deviation::new(
-            at.map_or(until, |at| at.after(POLL)),
-            DeviationKind::OtherObjects,
-            clauses.join("; "),
-        )
-    }
-}
-
-/// Compares the stored objects with the entries of `expect objects`, and sorts the differences by
-/// their flaws. An entry such as `Pod web` stands for exactly that object, `Pod web-*` for one
-/// object with that prefix, and `Pod web-**` for any number of them. A suffix ` #DIGEST` also fixes
-/// the content of a single object.
-fn differences(stored: &[Object], expected: &[String]) -> Vec<Difference> {
-    let mut found = Vec::new();
-    let mut add = |flaw, object: &str, what: String| {
-        found.push(Difference { flaw, object: object.to_owned(), what });
-    };
-    let covers = |pattern: &str, object: &Object| {
-        if pattern.ends_with('*') {
-            object.name().starts_with(pattern.trim_end_matches('*'))
-        } else {
-            object.name() == pattern
-        }
-    };
-    let mut entries =
-        Vec::from_iter(expected.iter().map(|entry| entry.split_once(" #").unwrap_or((entry, ""))));
-    // Narrower patterns are matched first, so that a wider one does not take their objects.
-    entries.sort_by_key(|(name, _)| (name.matches('*').count(), std::cmp::Reverse(name.len())));
-    let mut others = Vec::from_iter(stored);
-    for &(name, digest) in &entries {
-        if name.ends_with("**") {
-            others.retain(|object| !covers(name, object));
-        } else if let Some(index) = others.iter().position(|object| covers(name, object)) {
-            let object = others.remove(index);
-            if !digest.is_empty() && digest != object.digest() {
-                let content = words::cut(&object.content(), CONTENT_SHOWN);
-                add(Flaw::Outdated, name, format!("has another content: {content}"));
-            }
-        } else {
-            add(Flaw::Missing, name, "is missing".to_owned());
-        }
-    }
-    for object in others {
-        let name = object.name();
-        if object.metadata("deletionTimestamp").is_string() {
-            let what = format!("is still held by the finalizers {}", object.metadata("finalizers"));
-            add(Flaw::Finalizer, &name, what);
-        } else if entries.iter().any(|(pattern, _)| covers(pattern, object)) {
-            add(Flaw::Duplicate, &name, "is a duplicate".to_owned());
-        } else {
-            add(Flaw::Orphan, &name, "is left over".to_owned());
-        }
-    }
-    found.sort();
-    found
-}
-
-#[cfg(test)]
-mod tests {
-    use detsim_record::{Blob, KeyValue};
-
-    use super::*;
-
-    #[test]
-    fn each_flaw_is_told_from_the_others() {
-        let stored = |name: &str, metadata: &str| {
-            let json = format!(
-                r#"{{"kind":"Pod","metadata":{{"name":"{name}","uid":"{name}"{metadata}}}}}"#
-            );
-            KeyValue { value: Blob::text(&json), ..KeyValue::default() }
-        };
-        let objects = Object::all(&[
-            stored("web-a", ""),
-            stored("web-b", ""),
-            stored("old", ""),
-            stored("held", r#","deletionTimestamp":"now""#),
-            stored("garbage", r#","ownerReferences":[{"uid":"gone"}]"#),
-            stored("job-1", ""),
-            stored("db", ""),
-        ]);
-        let expected = ["Pod web-*", "Pod job-**", "Pod new", "Pod db #123456"].map(str::to_owned);
-        let found = differences(&objects, &expected);
-        assert_eq!(
-            Vec::from_iter(found.iter().map(|it| (it.flaw, it.object.as_str()))),
-            [
-                (Flaw::Finalizer, "Pod held"),
-                (Flaw::Duplicate, "Pod web-b"),
-                (Flaw::Missing, "Pod new"),
-                (Flaw::Orphan, "Pod old"),
-                (Flaw::Outdated, "Pod db"),
-            ]
-        );
+        objects: found.to_vec(),
+        ..Deviation::new(at, DeviationKind::OtherObjects, clauses.join("; "))
     }
 }

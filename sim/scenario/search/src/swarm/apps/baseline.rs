@@ -39,7 +39,9 @@ pub struct Baseline {
     /// applications that show it.
     pub(super) habits: HabitCounts,
     /// The behaviour of the Kubernetes controller, if the profile tests one.
-    pub(super) controller: Option<super::kubernetes::Controller>,
+    pub controller: Option<super::kubernetes::Controller>,
+    /// kubectl's message, if Kubernetes rejects the user's manifests.
+    pub rejection: Option<String>,
     /// The scenario of a run that has failed even without faults.
     pub failure: Option<Script>,
 }

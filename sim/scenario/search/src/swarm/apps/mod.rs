@@ -16,7 +16,7 @@ use detsim_record::{Activity, RunRecord, Verdict};
 
 pub use self::baseline::Baseline;
 use self::baseline::SETTLED;
-pub use self::kubernetes::APPLY;
+pub use self::kubernetes::{APPLY, Controller};
 use super::profiles::{ProfileLines, SwarmProfile, add_flag};
 use super::{Drawn, Swarm};
 

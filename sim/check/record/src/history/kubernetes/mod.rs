@@ -1,21 +1,25 @@
 //! What a run knows of Kubernetes: the requests in the API server's audit log, and the objects that
 //! it has stored in etcd as JSON.
 
-use std::collections::BTreeSet;
+mod object;
+mod writes;
+
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::{App, Body, Call, Claim, History, KeyValue, Time};
+pub use self::object::{Fields, Object};
+pub use self::writes::{Version, Write};
+use crate::{App, Body, Call, Claim, History, KeyValue, OpId, Time};
 
 /// The prefix of the keys of all objects.
 pub const REGISTRY: &str = "/registry/";
 
 /// The manager of most objects that the API server creates for itself.
 const API_SERVER: &str = "kube-apiserver";
-/// The manager of the objects with which the API server configures its flow control.
-const FLOW_CONTROL: &str = "api-priority-and-fairness-config-producer-v1";
+/// The user in whose name the programs with `step` call the API server.
+pub const USER: &str = "user";
 
 /// One line of the audit log. Each request has one when it arrives, and one when it is answered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,9 +62,25 @@ impl ApiRequest {
         match self.verb.as_str() {
             "watch" => "watch",
             "get" | "list" => "read",
-            _ if self.object.split('/').next() == Some("leases") => "lease",
+            _ if self.resource() == "leases" => "lease",
             _ => "write",
         }
+    }
+
+    /// The resource that it is about, such as `configmaps`.
+    pub fn resource(&self) -> &str {
+        self.object.split('/').next().unwrap_or_default()
+    }
+
+    /// The name of the object that it is about. A creation may have none, and a list has none.
+    pub fn name(&self) -> Option<&str> {
+        self.object.split('/').nth(1)
+    }
+
+    /// Its verb and resource, as `intercept` names them: `update widgets/status`.
+    pub fn class(&self) -> String {
+        let part = String::from_iter(self.object.splitn(3, '/').nth(2).map(|it| format!("/{it}")));
+        format!("{} {}{part}", self.verb, self.resource())
     }
 
     /// Whether the API server has carried it out.
@@ -69,87 +89,46 @@ impl ApiRequest {
     }
 }
 
-/// A stored object.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Object(pub Value);
+/// How a stored object differs from what was expected.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Difference {
+    /// What is wrong.
+    pub flaw: Flaw,
+    /// The object's kind and name. A final `*` stands for a generated suffix.
+    pub object: String,
+    /// The fields that differ.
+    pub fields: Vec<FieldDifference>,
+}
 
-impl Object {
-    /// The objects under these keys that show what users and controllers have done. Events, Leases,
-    /// ServiceCIDRs, objects whose owners are gone, and the API server's own objects are left out.
-    pub fn all(keys: &[KeyValue]) -> Vec<Object> {
-        let garbage = Object::garbage(keys);
-        let live = keys.iter().filter(|key| !garbage.contains(key)).filter_map(Object::read);
-        live.filter(|object| {
-            !["Event", "Lease", "ServiceCIDR"].contains(&object.kind())
-                && !object.is_first_managed_by(API_SERVER)
-                && !object.is_first_managed_by(FLOW_CONTROL)
-        })
-        .collect()
-    }
+/// A field of an object, and its values. `None` means that the object lacks the field.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct FieldDifference {
+    /// Where the field is: `spec.containers[web].image`.
+    pub path: String,
+    /// Its value without faults.
+    pub expected: Option<String>,
+    /// Its value in this run.
+    pub found: Option<String>,
+}
 
-    /// The keys of the objects that a garbage collector would delete, because all their owners are
-    /// gone or are garbage too.
-    pub fn garbage(keys: &[KeyValue]) -> Vec<&KeyValue> {
-        let mut live =
-            Vec::from_iter(keys.iter().filter_map(|key| Some((key, Object::read(key)?))));
-        let mut garbage = Vec::new();
-        // Each round removes the objects whose last owners the previous round has removed.
-        loop {
-            let uids = BTreeSet::from_iter(
-                live.iter().map(|(_, object)| object.metadata("uid").to_string()),
-            );
-            let is_gone = |owner: &Value| !uids.contains(&owner["uid"].to_string());
-            let count_before = garbage.len();
-            let found = live.extract_if(.., |(_, object)| {
-                let owners = object.metadata("ownerReferences").as_array();
-                owners.is_some_and(|owners| !owners.is_empty() && owners.iter().all(is_gone))
-            });
-            garbage.extend(found.map(|(key, _)| key));
-            if garbage.len() == count_before {
-                return garbage;
-            }
-        }
-    }
-
-    /// The object under a key, if that holds one.
-    pub fn read(key: &KeyValue) -> Option<Object> {
-        let object = Object(serde_json::from_slice(&key.value.0).ok()?);
-        object.metadata("uid").is_string().then_some(object)
-    }
-
-    /// A field of its metadata; null if it has none.
-    pub fn metadata(&self, field: &str) -> &Value {
-        &self.0["metadata"][field]
-    }
-
-    /// Its kind, such as `ConfigMap`. It is empty if the object names none.
-    pub fn kind(&self) -> &str {
-        self.0["kind"].as_str().unwrap_or_default()
-    }
-
-    /// Its kind, its namespace if it has one, and its name: `ConfigMap default/settings`.
-    pub fn name(&self) -> String {
-        let parts = ["namespace", "name"].map(|field| self.metadata(field).as_str());
-        format!("{} {}", self.kind(), Vec::from_iter(parts.into_iter().flatten()).join("/"))
-    }
-
-    /// Whether this program was the first to set one of its fields.
-    pub fn is_first_managed_by(&self, manager: &str) -> bool {
-        self.metadata("managedFields")[0]["manager"] == manager
-    }
-
-    /// The object's desired state as JSON. The status is left out, because it may record past
-    /// faults. The result is empty for an object with neither `spec` nor `data`.
-    pub fn content(&self) -> String {
-        self.0.get("spec").or(self.0.get("data")).map(Value::to_string).unwrap_or_default()
-    }
-
-    /// Six hexadecimal digits that depend on its content.
-    pub fn digest(&self) -> String {
-        // A polynomial hash modulo the largest prime below 2^24. Scenarios store its results.
-        let add = |sum: u32, byte: u8| (sum * 251 + u32::from(byte)) % 0xff_fffd;
-        format!("{:06x}", self.content().bytes().fold(0, add))
-    }
+/// What is wrong with an object. A flaw that probably causes others comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Flaw {
+    /// It should be gone, but a finalizer holds it.
+    Finalizer,
+    /// It should live, but is being deleted.
+    Deleted,
+    /// It holds data, and was deleted and created again.
+    Replaced,
+    /// There is one more object with this generated name.
+    Duplicate,
+    /// It does not exist.
+    Missing,
+    /// It should not exist.
+    Orphan,
+    /// Its fields differ.
+    Outdated,
 }
 
 impl App {
@@ -177,6 +156,14 @@ impl History {
         all.filter(|(_, request)| request.user == self.app_name(app))
     }
 
+    /// What one of the scenario's reads of all objects has returned.
+    pub fn registry_read(&self, read: OpId) -> &[KeyValue] {
+        match self.operation(read).reply().map(|reply| &reply.body) {
+            Some(Body::Range(reply)) => &reply.kvs,
+            _ => &[],
+        }
+    }
+
     /// The results of the scenario's own reads of all objects, in order.
     pub fn registry_reads(&self) -> impl Iterator<Item = &[KeyValue]> {
         self.own_operations().filter_map(|read| match (&read.call, &read.reply()?.body) {
@@ -190,7 +177,9 @@ impl History {
     /// The longest duration of any Lease by which controllers elect a leader, among the objects
     /// that the scenario has read.
     pub fn election_lease(&self) -> Option<Duration> {
-        let objects = self.registry_reads().flatten().filter_map(Object::read);
+        let keys = self.registry_reads().flatten();
+        let objects =
+            keys.filter(|it| it.key.0.starts_with(b"/registry/leases/")).filter_map(Object::read);
         let leases = objects
             .filter(|object| object.kind() == "Lease" && !object.is_first_managed_by(API_SERVER));
         let seconds = leases.filter_map(|lease| lease.0["spec"]["leaseDurationSeconds"].as_u64());
@@ -201,7 +190,6 @@ impl History {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Blob;
 
     #[test]
     fn only_the_resource_leases_has_the_kind_lease() {
@@ -216,14 +204,5 @@ mod tests {
             request.kind()
         });
         assert_eq!(kinds, ["lease", "lease", "write"]);
-    }
-
-    #[test]
-    fn only_an_object_that_had_owners_can_be_garbage() {
-        let keys = ["[]", r#"[{"uid":"gone"}]"#].map(|owners| {
-            let json = format!(r#"{{"metadata":{{"uid":"own","ownerReferences":{owners}}}}}"#);
-            KeyValue { value: Blob::text(&json), ..KeyValue::default() }
-        });
-        assert_eq!(Object::garbage(&keys), [&keys[1]]);
     }
 }

@@ -1,5 +1,6 @@
 //! Tests of running users' programs as clients, with standard Unix tools and `etcdctl` as examples.
 
+mod controllers;
 mod sweeps;
 
 use std::io::{BufRead, BufReader, Read, Write};

@@ -17,7 +17,7 @@ fn workdir(name: &str) -> Option<Workdir> {
 
 /// Requires an exit code and some texts of a sweep. Returns all that it printed.
 #[track_caller]
-fn sweep(workdir: &Workdir, arguments: &[&str], code: i32, expected: &[&str]) -> String {
+pub(super) fn sweep(workdir: &Workdir, arguments: &[&str], code: i32, expected: &[&str]) -> String {
     let output = workdir.run(&[&["sweep", "--shrink=0s"], arguments].concat());
     let printed = text(&output.stdout) + &text(&output.stderr);
     assert!(
@@ -197,32 +197,6 @@ fn an_application_has_the_same_run_with_and_without_a_shared_start() {
     let shared = hashes("--seeds=1..3");
     assert!(shared.len() == 3 && shared[1] != shared[2], "{shared:?}");
     assert_eq!(hashes("--seeds=3..3"), shared[2..]);
-}
-
-/// The options of a sweep with a real API server, and the example's manifests.
-fn kubernetes() -> [String; 2] {
-    let tools = std::env::var("TOOLS").expect("the job installs Kubernetes there");
-    let example = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/applications/controller");
-    [format!("--kubernetes={tools}"), format!("--apply={example}/crds,{example}/samples")]
-}
-
-#[test]
-#[ignore = "needs Kubernetes: .ci/full guide-examples"]
-fn a_controller_whose_requests_are_all_refused_is_undecided() {
-    let Some(workdir) = workdir("refused-controller") else { return };
-    let [assets, manifests] = kubernetes();
-    let refused = "--app=bash -c 'while true; do kubectl --token=x get --raw /api; sleep 30; done'";
-    let expected = ["undecided", "a1 had no successful request to the API server"];
-    sweep(&workdir, &[&assets, &manifests, refused, "--seeds=1..1"], 6, &expected);
-}
-
-#[test]
-#[ignore = "needs Kubernetes: .ci/full guide-examples"]
-fn a_controller_that_exits_at_once_fails_the_run_without_faults() {
-    let Some(workdir) = workdir("exiting-controller") else { return };
-    let [assets, manifests] = kubernetes();
-    let expected = ["app/exit in 1 run of app without faults", "exits with code 1"];
-    sweep(&workdir, &[&assets, &manifests, "--app=false"], 4, &expected);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! the command line. Error messages call it a variable, but it is not an environment variable.
 
 use super::ast::{Action, Target};
-use super::value::{Parameter, ValueType, parameter, switch};
+use super::value::{Parameter, Settings, ValueType, parameter, switch};
 
 /// The parameters of `app`.
 pub const PARAMETERS: [Parameter; 12] = [
@@ -89,6 +89,14 @@ pub fn split(command: &str) -> Option<Command> {
     let environment: Vec<_> = words.iter().map_while(assignment).collect();
     words.drain(..environment.len());
     (!words.is_empty()).then_some(Command { environment, words })
+}
+
+/// In a scenario with an API server, whether an application is a controller under test, and none of
+/// Kubernetes' own programs.
+pub fn is_controller(settings: &Settings) -> bool {
+    let command = settings.text("cmd").and_then(split);
+    !["kubernetes", "built-in", "step"].iter().any(|switch| settings.has(switch))
+        && command.is_some_and(|command| !command.words[0].ends_with("kubectl"))
 }
 
 /// The targets of an action that affects a whole host: its links, clocks or power, or a wipe of

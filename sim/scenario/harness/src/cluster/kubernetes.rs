@@ -44,7 +44,7 @@ pub fn equip(program: &mut Program, own: &Member, members: &[Member]) {
     let address =
         |host: &Member| replace(&format!("${{{}.host}}", host.name), &program.placeholders);
     let host = address(server);
-    let is_controller = own.is_controller() && !program.name.ends_with("kubectl");
+    let is_controller = own.is_controller();
     let first_controller = members.iter().find(|host| host.is_controller());
     program.kubernetes = match first_controller {
         _ if is_controller => Some(KubernetesPart::Controller { token: own.name.clone() }),

@@ -234,7 +234,7 @@ impl Member {
 
     /// In a run with an API server, whether the host runs a controller under test.
     pub fn is_controller(&self) -> bool {
-        self.is_app() && !self.is_api_server() && !self.is_step() && !self.is_built_in()
+        self.app.as_ref().is_some_and(detsim_language::apps::is_controller)
     }
 
     /// The delay before an application is restarted after an exit. `None` if it is not restarted.

@@ -1,11 +1,12 @@
 //! Derives what `expect reconciled` requires from two runs of the same scenario without its faults.
 //! That comparison is the idea of Sieve (Sun et al., OSDI 2022).
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
-use detsim_language::Script;
 use detsim_language::ast::{Action, Expect, Line, StartAction, Statement, Target};
+use detsim_language::value::Settings;
+use detsim_language::{Script, apps};
 use detsim_record::Observed;
 
 use super::expected::Expected;
@@ -46,18 +47,13 @@ impl WithoutFaults {
     pub fn of(script: &Script) -> Option<WithoutFaults> {
         let reconciled = Statement::Expect(Expect::Reconciled);
         let last = script.steps().iter().rposition(|step| *step.statement == reconciled)?;
-        let controllers =
-            BTreeSet::from_iter(script.statements().filter_map(|statement| match statement {
-                Statement::App { name, settings }
-                    if ["kubernetes", "built-in", "step"].iter().all(|it| !settings.has(it))
-                        && settings.has("restart") =>
-                {
-                    Some(name.clone())
-                }
-                _ => None,
-            }));
-        let is_controller =
-            |target: &Target| matches!(target, Target::Name(name) if controllers.contains(name));
+        let is_app_that = |target: &Target, test: fn(&Settings) -> bool| {
+            script.has(|statement| {
+                matches!((statement, target), (Statement::App { name, settings }, Target::Name(own)) if name == own && test(settings))
+            })
+        };
+        let is_controller = |target: &Target| is_app_that(target, apps::is_controller);
+        let is_app = |target: &Target| is_app_that(target, |it| !it.has("kubernetes") && !it.has("built-in"));
         let is_shared = script.has(|statement| *statement == Statement::Reseed);
         let (mut statements, mut checks) = (Vec::new(), Vec::new());
         // The setup ends with the start of a controller. From then on, each program starts once.
@@ -81,9 +77,6 @@ impl WithoutFaults {
                     checks.push(statements.iter().filter(|it| **it == reconciled).count() - 1);
                 }
                 (_, Some(start), Some(started)) => {
-                    let is_app = |it: &Target| {
-                        script.has(|app| matches!((app, it), (Statement::App { name, settings }, Target::Name(own)) if name == own && !settings.has("kubernetes") && !settings.has("built-in")))
-                    };
                     let new = Vec::from_iter(
                         start
                             .targets

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use detsim_kernel::seed::{Draw, Streams};
 use detsim_language::Script;
+use detsim_language::apps::is_controller;
 use detsim_language::ast::Statement;
 use detsim_language::value::{Value, show_duration};
 use detsim_record::kubernetes::Object;
@@ -55,15 +56,13 @@ pub(super) fn api_server(given: &ProfileLines) -> Option<&str> {
 
 impl<'a> Cast<'a> {
     fn of(given: &'a ProfileLines) -> Cast<'a> {
-        let is_other = |name: &str| {
-            name == APPLY
-                || ["kubernetes", "built-in", "step"]
-                    .iter()
-                    .any(|it| apps_with(given, it).any(|own| own == name))
-        };
+        let copies = given.apps.iter().filter_map(|app| match app {
+            Statement::App { name, settings } if is_controller(settings) && name != APPLY => Some(name.as_str()),
+            _ => None,
+        });
         Cast {
             api: api_server(given).expect("a controller's profile has an API server"),
-            copies: super::app_names(given).filter(|name| !is_other(name)).collect(),
+            copies: copies.collect(),
             members: &given.members,
         }
     }

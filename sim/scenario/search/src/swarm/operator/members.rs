@@ -147,6 +147,10 @@ impl Operator {
             let has_served = self.cluster.seats.values().any(|seat| seat.has_served);
             let state =
                 if has_served && self.stream.one_in(2) { State::Existing } else { State::New };
+            if state == State::Existing {
+                // A peer that is itself still joining may answer with an empty list, which is fatal.
+                self.await_service();
+            }
             self.start_empty(host, &founding, state);
             self.cluster.up.insert(host);
             self.pause();

@@ -85,6 +85,7 @@ impl Operator {
             } else {
                 self.restore_one(host, &source, &founding);
             }
+            say!(self: "expect n{host} ready within=60s");
         }
     }
 

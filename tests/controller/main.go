@@ -122,7 +122,10 @@ func validate(_ context.Context, request admission.Request) admission.Response {
 func main() {
 	flag.Parse()
 	ctrl.SetLogger(zap.New())
-	manager, err := ctrl.NewManager(ctrl.GetConfigOrDie(), ctrl.Options{Metrics: metrics.Options{BindAddress: "0"}})
+	manager, err := ctrl.NewManager(ctrl.GetConfigOrDie(), ctrl.Options{
+		Client:  client.Options{Cache: &client.CacheOptions{Unstructured: true}},
+		Metrics: metrics.Options{BindAddress: "0"},
+	})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -115,11 +115,10 @@ fn writes(run: &RunRecord, story: &Story, object: &str, room: Room) -> Table {
         let who = request.map_or("Kubernetes", |request| &request.user);
         let is_helper =
             history.apps.iter().any(|app| app.is_helper && history.app_name(app) == who);
-        // The built-in controllers write much, and are not under test.
-        if !is_own(write)
-            && (is_helper
-                || (request.is_none() && version.as_ref().is_some_and(|it| it.after.is_some())))
-        {
+        // Of what Kubernetes does to other objects, only the collection of garbage is told.
+        let is_collected =
+            version.as_ref().is_some_and(|it| it.after.is_none() && it.object().kind() != "Pod");
+        if !is_own(write) && (is_helper || request.is_none()) && !is_collected {
             continue;
         }
         let verb = request.map_or("change", |request| &request.verb);
@@ -151,14 +150,14 @@ fn writes(run: &RunRecord, story: &Story, object: &str, room: Room) -> Table {
             rows.iter().rposition(|(_, mark, ..)| mark.is_empty()).unwrap_or(room.rows / 2),
         );
     }
-    let mut table = Table::new([""]).numbers(["time (s)"]).texts(["by", "what", "during"]);
+    let mut table = Table::new([""]).numbers(["time (s)"]).texts(["by", "during", "what"]);
     for (at, mark, who, what, under) in &rows {
         let class = match *mark {
             OWN => "own",
             "" => "other",
             _ => "fault",
         };
-        table.row_with_class(Some(class), cells![*mark, seconds(at.0, 3), *who, &**what, &**under]);
+        table.row_with_class(Some(class), cells![*mark, seconds(at.0, 3), *who, &**under, &**what]);
     }
     if count > rows.len() {
         table.note(format!("{} left out", words::counted(count - rows.len(), "rows")));

@@ -20,7 +20,8 @@ fn workdir(name: &str) -> (Workdir, String) {
 
 /// What the replay command that ends a sweep's output prints.
 fn replayed(workdir: &Workdir, printed: &str) -> String {
-    let command = printed.lines().rfind(|line| line.contains(" replay ")).expect("a run has failed");
+    let command =
+        printed.lines().rfind(|line| line.contains(" replay ")).expect("a run has failed");
     text(&workdir.run(&Vec::from_iter(command.split_whitespace().skip(1))).stdout)
 }
 
@@ -33,9 +34,13 @@ fn assert_has(text: &str, parts: &[&str]) {
 fn a_correct_controller_with_pods_and_a_webhook_survives_every_point() {
     let (workdir, kubernetes) = workdir("correct-controller");
     // The webhook has refused another tier.
-    let steps = ["the user sets spec.note=\"v2\" in Vault default/keys", "spec.replicas=1", "again"];
+    let steps =
+        ["the user sets spec.note=\"v2\" in Vault default/keys", "spec.replicas=1", "again"];
     let printed = sweep(&workdir, &[&kubernetes, APPLY, "--app=./manager"], 0, &steps);
-    assert_has(&printed, &["a failed write", "a kill right after a write", "whose cache is behind"]);
+    assert_has(
+        &printed,
+        &["a failed write", "a kill right after a write", "whose cache is behind"],
+    );
     assert!(!printed.contains("untested"), "{printed}");
 }
 
@@ -47,10 +52,21 @@ fn the_users_steps_reach_a_write_that_waits_for_ready_pods() {
     std::fs::create_dir_all(workdir.0.join("v2/bases")).unwrap();
     std::fs::write(workdir.0.join("v2/bases/vault.yaml"), format!("---\n{larger}\n")).unwrap();
     let others = "--without=kill,partition,stale-member,broken-watch";
-    let arguments = [&*kubernetes, APPLY, "--apply=v2", "--apply=delete=v2", others, "--app=./manager --bug=ignored-error"];
-    let expected = ["the user deletes v2/bases/vault.yaml", r#"has "2" instead of "3" in data.ready"#];
+    let arguments = [
+        &*kubernetes,
+        APPLY,
+        "--apply=v2",
+        "--apply=delete=v2",
+        others,
+        "--app=./manager --bug=ignored-error",
+    ];
+    let expected =
+        ["the user deletes v2/bases/vault.yaml", r#"has "2" instead of "3" in data.ready"#];
     let printed = sweep(&workdir, &arguments, 3, &expected);
-    assert_has(&replayed(&workdir, &printed), &["the writes to ConfigMap default/keys", "configmaps", "` fails"]);
+    assert_has(
+        &replayed(&workdir, &printed),
+        &["the writes to ConfigMap default/keys", "configmaps", "` fails"],
+    );
     sweep(&workdir, &[&arguments[..], &["--without=ConfigMap"]].concat(), 0, &["were tried"]);
 }
 
@@ -60,8 +76,16 @@ fn a_stale_api_server_shows_the_deletion_of_a_new_objects_claim() {
     let (workdir, kubernetes) = workdir("claim-by-name");
     let others = "--without=kill,partition,lost-answer,broken-watch";
     let arguments = [&*kubernetes, APPLY, others, "--app=./manager --bug=claim-by-name"];
-    let printed = sweep(&workdir, &arguments, 3, &["PersistentVolumeClaim default/keys was deleted and created again"]);
-    assert_has(&replayed(&workdir, &printed), &["metadata.uid", "deletecollection PersistentVolumeClaim", "stale-after="]);
+    let printed = sweep(
+        &workdir,
+        &arguments,
+        3,
+        &["PersistentVolumeClaim default/keys was deleted and created again"],
+    );
+    assert_has(
+        &replayed(&workdir, &printed),
+        &["metadata.uid", "deletecollection PersistentVolumeClaim", "stale-after="],
+    );
 }
 
 #[test]
@@ -78,8 +102,13 @@ fn a_controller_that_exits_or_never_rests_fails_the_run_without_faults() {
 #[ignore = "needs Kubernetes: .ci/full controllers"]
 fn a_controller_whose_requests_are_all_refused_is_undecided() {
     let (workdir, kubernetes) = workdir("refused-controller");
-    std::fs::write(workdir.0.join("it.yaml"), "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\n").unwrap();
-    let refused = "--app=bash -c 'while true; do kubectl get --raw /api/v1/nothing; sleep 30; done'";
+    std::fs::write(
+        workdir.0.join("it.yaml"),
+        "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\n",
+    )
+    .unwrap();
+    let refused =
+        "--app=bash -c 'while true; do kubectl get --raw /api/v1/nothing; sleep 30; done'";
     let expected = ["undecided", "a1 had no successful request to the API server"];
     sweep(&workdir, &[&kubernetes, "--apply=it.yaml", refused], 6, &expected);
 }
@@ -88,9 +117,12 @@ fn a_controller_whose_requests_are_all_refused_is_undecided() {
 #[ignore = "needs Kubernetes: .ci/full controllers"]
 fn a_rejected_manifest_is_an_error_of_the_input() {
     let (workdir, kubernetes) = workdir("rejected-manifest");
-    let changed = std::fs::read_to_string(workdir.0.join("vault.yaml")).unwrap().replace("gold", "lead");
+    let changed =
+        std::fs::read_to_string(workdir.0.join("vault.yaml")).unwrap().replace("gold", "lead");
     std::fs::write(workdir.0.join("lead.yaml"), changed).unwrap();
-    let with = |step: &str, says| sweep(&workdir, &[&kubernetes, APPLY, step, "--app=./manager"], 2, &[says]);
+    let with = |step: &str, says| {
+        sweep(&workdir, &[&kubernetes, APPLY, step, "--app=./manager"], 2, &[says])
+    };
     with("--apply=lead.yaml", "the tier cannot change");
     with("--apply=silver.yaml", "--apply: silver.yaml: No such file");
 }

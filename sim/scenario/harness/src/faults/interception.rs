@@ -13,7 +13,7 @@ use super::injection::{Injection, Scope};
 use crate::cluster::Control;
 use crate::cluster::active_faults::{ActiveFault, Lifetime};
 
-pub const KIND: Kind = Kind { heal_network, unshrinkable: &["stale-at="], ..Kind::DEFAULT };
+pub const KIND: Kind = Kind { heal_network: end, unshrinkable: &["stale-at="], ..Kind::DEFAULT };
 
 const HELD_BACK: ActiveFault =
     ActiveFault { lifetime: Lifetime::UntilEnded, ..ActiveFault::lasting(FaultKind::Api, &[]) };
@@ -105,7 +105,8 @@ pub fn note_struck(
     Ok(situation)
 }
 
-fn heal_network(control: &mut Control<'_>) -> Result<(), WorldError> {
+/// Ends all interceptions.
+pub fn end(control: &mut Control<'_>) -> Result<(), WorldError> {
     if std::mem::take(&mut control.cluster.is_intercepted) {
         control.cluster.faults.end_where(|fault, _| fault == HELD_BACK);
         control.world.inject(Fault::Intercept(Vec::new(), None))?;

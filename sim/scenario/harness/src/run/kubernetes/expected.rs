@@ -211,6 +211,11 @@ impl Expected {
             found.push(Difference { flaw, object: name, fields });
         }
         found.sort();
+        // Pods and statuses mostly follow from other objects.
+        found.sort_by_key(|Difference { object, fields, .. }| {
+            object.starts_with("Pod ")
+                || fields.first().is_some_and(|it| is_within(&it.path, "status"))
+        });
         found
     }
 }

@@ -18,6 +18,7 @@ pub use self::reference::{Learned, Reference, WithoutFaults};
 use self::scope::Scope;
 pub(crate) use self::stand_ins::tend;
 use super::runner::Runner;
+use crate::faults::interception;
 use crate::stop::Stop;
 
 /// A controller triggers itself if it writes one object this often, each time within `LOOP_GAP`. The
@@ -87,6 +88,15 @@ pub(crate) fn note_answered(runner: &mut Runner<'_>, request: &ApiRequest) -> Re
     (*count, *last) = (*count + 1, now);
     let most = LOOP_WRITES * if request.name().is_some() { 1 } else { LOOP_CREATIONS_FACTOR };
     if *count < most || runner.app_calls.has_stormed {
+        return Ok(());
+    }
+    if runner.cluster.is_intercepted && runner.cluster.faults.need_healing() {
+        // This may end with the fault. If it does harm, the objects will show that.
+        *count = 0;
+        let mut control = runner.control();
+        interception::end(&mut control)?;
+        let what = format!("the interception ends early, because {} keeps writing", request.user);
+        control.nemesis_event(vec![host], what);
         return Ok(());
     }
     runner.app_calls.has_stormed = true;

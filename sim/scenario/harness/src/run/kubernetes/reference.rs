@@ -53,7 +53,9 @@ impl WithoutFaults {
             })
         };
         let is_controller = |target: &Target| is_app_that(target, apps::is_controller);
-        let is_app = |target: &Target| is_app_that(target, |it| !it.has("kubernetes") && !it.has("built-in"));
+        let is_app = |target: &Target| {
+            is_app_that(target, |it| !it.has("kubernetes") && !it.has("built-in"))
+        };
         let is_shared = script.has(|statement| *statement == Statement::Reseed);
         let (mut statements, mut checks) = (Vec::new(), Vec::new());
         // The setup ends with the start of a controller. From then on, each program starts once.

@@ -57,7 +57,9 @@ pub(super) fn api_server(given: &ProfileLines) -> Option<&str> {
 impl<'a> Cast<'a> {
     fn of(given: &'a ProfileLines) -> Cast<'a> {
         let copies = given.apps.iter().filter_map(|app| match app {
-            Statement::App { name, settings } if is_controller(settings) && name != APPLY => Some(name.as_str()),
+            Statement::App { name, settings } if is_controller(settings) && name != APPLY => {
+                Some(name.as_str())
+            }
             _ => None,
         });
         Cast {
@@ -131,8 +133,7 @@ impl AppSwarm<'_> {
         let given = self.profile.lines(seed);
         let stream = &mut Streams::new(seed).stream("swarm/kubernetes");
         let (chosen, taken, longest) = match controller.point_of(seed) {
-            // A fault may show only in the next step.
-            Some(index) => (vec![&points[index]], steps.len().min(points[index].step + 2), 6),
+            Some(index) => (vec![&points[index]], steps.len().min(points[index].steps_needed()), 6),
             None => {
                 let of_step = |step| {
                     let own = Vec::from_iter(

@@ -129,20 +129,45 @@ pub fn of(
         );
         points.push(kinds);
     }
-    // The steps take turns, so that a sweep that is cut short has tried each of them.
-    let turns = points.into_iter().enumerate().flat_map(|(step, kinds)| {
-        let count = kinds.len();
-        kinds
-            .into_iter()
-            .enumerate()
-            .map(move |(place, kind)| (place * 1_000 / count, Point { step, kind }))
-    });
-    let mut turns = Vec::from_iter(turns);
+    // The steps take turns, so that a sweep that is cut short has tried each of them. To create objects
+    // again mostly repeats the first step, so that comes last.
+    let mut turns = Vec::new();
+    for (step, kinds) in points.into_iter().enumerate() {
+        let mut places = BTreeMap::new();
+        for kind in kinds {
+            let is_repeated =
+                steps[step].purpose == Purpose::Recreation && !matches!(kind, Kind::Stale(_));
+            let round = (is_repeated, kind.round(step));
+            let place = *places.entry(round).and_modify(|place| *place += 1).or_insert(0);
+            turns.push(((round, place), Point { step, kind }));
+        }
+    }
     turns.sort_by_key(|(turn, _)| *turn);
     turns.into_iter().map(|(_, point)| point).collect()
 }
 
+impl Kind {
+    /// In which round a sweep tries it in this step. A fault comes later if an earlier one is similar.
+    fn round(&self, step: usize) -> u8 {
+        match self {
+            Kind::Write(Interception::Write { fate: WriteFate::LosesResponse, .. })
+            | Kind::Paused => 1,
+            Kind::Stale(seen) if *seen == step => 1,
+            Kind::Write(_) | Kind::Lag(_) | Kind::Down | Kind::DownForTwo | Kind::Stale(_) => 0,
+            Kind::Missed(resource) if resource == Interception::ALL => 0,
+            Kind::Missed(_) | Kind::Partition | Kind::BrokenWatch | Kind::Restore => 2,
+        }
+    }
+}
+
 impl Point {
+    /// How many steps its run takes. A fault can leave a controller with a wrong memory, which may show
+    /// only in the next step. A restart leaves none.
+    pub fn steps_needed(&self) -> usize {
+        let ends_with_restart = self.nemesis() == "kill" || matches!(self.kind, Kind::Stale(_));
+        self.step + if ends_with_restart && self.is_within_step() { 1 } else { 2 }
+    }
+
     /// The nemesis by which `without=` leaves it out.
     pub fn nemesis(&self) -> &'static str {
         match self.kind {

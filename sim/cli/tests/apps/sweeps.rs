@@ -209,3 +209,17 @@ fn the_name_of_a_file_may_lead_through_a_directory_and_back() {
     let printed = printed(&workdir, scenario, "").unwrap();
     assert!(printed.contains(" passed "), "{printed}");
 }
+
+#[test]
+fn the_random_numbers_of_an_application_depend_on_the_seed_after_reseed() {
+    let Some(workdir) = workdir("reseeded-application") else { return };
+    let scenario = "cluster n1\napp a cmd=\"bash -c 'od -An -N8 -tx8 /dev/urandom; false'\"\n\
+                    start all\nreseed\nstart a\nexpect a exits code=0\n";
+    std::fs::write(workdir.0.join("it.scenario"), scenario).unwrap();
+    let drawn = ["--seed=1", "--seed=2"].map(|seed| {
+        let printed = text(&workdir.run(&["run", "it.scenario", seed]).stdout);
+        let mut words = printed.split(|it: char| !it.is_ascii_hexdigit());
+        words.find(|word| word.len() == 16).expect("the output is quoted").to_owned()
+    });
+    assert_ne!(drawn[0], drawn[1]);
+}

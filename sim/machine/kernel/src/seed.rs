@@ -22,7 +22,7 @@ pub enum RandomSource {
     Network,
     /// Disk latency, and which writes survive a power loss.
     Disk,
-    /// Election timeouts and processing times.
+    /// Election timeouts, processing times, and the random numbers of programs.
     Clocks,
     /// Client requests and their timing.
     Workload,
@@ -46,7 +46,7 @@ impl RandomSource {
         Some(match name.split('/').next()? {
             "network" => RandomSource::Network,
             "disk" => RandomSource::Disk,
-            "member" | "scheduler" => RandomSource::Clocks,
+            "member" | "app" | "scheduler" => RandomSource::Clocks,
             "workload" => RandomSource::Workload,
             "nemesis" | "targets" => RandomSource::Faults,
             _ => return None,

@@ -111,6 +111,13 @@ impl Object {
                 flatten(name.clone(), value, &mut fields);
             }
         }
+        // Reports show fields.
+        for (_, value) in fields
+            .iter_mut()
+            .filter(|(path, _)| self.kind() == "Secret" && path.starts_with("data."))
+        {
+            *value = format!("secret #{}", digest(value));
+        }
         fields
     }
 
@@ -122,10 +129,14 @@ impl Object {
 
     /// Six hexadecimal digits that depend on its content.
     pub fn digest(&self) -> String {
-        // A polynomial hash modulo the largest prime below 2^24. Scenarios store its results.
-        let add = |sum: u32, byte: u8| (sum * 251 + u32::from(byte)) % 0xff_fffd;
-        format!("{:06x}", self.content().bytes().fold(0, add))
+        digest(&self.content())
     }
+}
+
+/// Six hexadecimal digits: a polynomial hash modulo the largest prime below 2^24. Scenarios store them.
+fn digest(text: &str) -> String {
+    let add = |sum: u32, byte: u8| (sum * 251 + u32::from(byte)) % 0xff_fffd;
+    format!("{:06x}", text.bytes().fold(0, add))
 }
 
 /// Adds the plain values within `value`. The order of a list does not count, because many lists come

@@ -93,7 +93,9 @@ fn edits(object: &Object, change: impl Fn(&str, &Value) -> Option<Value>) -> Vec
     };
     let mut fields = Vec::new();
     add_managed(Vec::new(), &object.0, &managed["fieldsV1"], &mut fields);
-    fields.retain(|(path, _)| ["spec", "data"].contains(&path[0].as_str()));
+    fields.retain(|(path, _)| {
+        path[0] == "spec" || (path[0] == "data" && object.kind() == "ConfigMap")
+    });
     fields.sort_by_key(|(path, _)| path.len());
     let edits = fields.into_iter().filter_map(|(path, old)| {
         Some(Edit { value: change(&path.join(".").to_lowercase(), old)?, path })

@@ -437,7 +437,7 @@ mod tests {
                 clauses(&expected, scope, &run(4, 4), &run(3, 3)),
                 [
                     "PersistentVolumeClaim c was deleted and created again",
-                    "Secret s has secret #20e2dc instead of secret #20e1e1 in data.p"
+                    "Secret s has secret #20e270 instead of secret #20e175 in data.p"
                 ]
             );
         }

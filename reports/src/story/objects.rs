@@ -3,7 +3,7 @@
 
 use detsim_record::kubernetes::{Difference, Fields, Object, Version, Write};
 use detsim_record::words::{self, cut, seconds};
-use detsim_record::{FaultEvent, NemesisEvent, RunRecord, Time};
+use detsim_record::{RunRecord, Time};
 use maud::{Html, html};
 
 use super::{Band, Story};
@@ -73,11 +73,30 @@ fn change(Version { before, after }: &Version, room: Room) -> String {
     all.join(", ")
 }
 
-/// The faults, and the starts and exits of controllers. The user's steps show as their writes.
-fn is_told(run: &RunRecord, event: &NemesisEvent) -> bool {
-    let is_helper = |host| run.history.app_on(host).is_some_and(|app| app.is_helper);
-    let is_of_helper = !event.members.is_empty() && event.members.iter().copied().all(is_helper);
-    !event.fault_events.is_empty() && !is_of_helper
+/// The faults, and the downtimes of controllers. The user's steps show as their writes.
+fn faults<'a>(run: &'a RunRecord, story: &'a Story) -> impl Iterator<Item = &'a Band> {
+    let is_helper = |host: &_| run.history.app_on(*host).is_some_and(|app| app.is_helper);
+    story
+        .bands
+        .iter()
+        .filter(move |band| band.kind != Band::MOMENT && !band.members.iter().any(is_helper))
+}
+
+/// The time from which all writes are told, and the time at which the story ends.
+fn period(run: &RunRecord, story: &Story, all: &[Write<'_>]) -> (Time, Time) {
+    let history = &run.history;
+    let fault = faults(run, story).next().map_or(Time::NEVER, |band| Time(band.from));
+    // A fault that strikes a write comes after the user's step that has led to it.
+    let by_user = all.iter().filter(|it| it.request.is_some_and(|request| request.is_from_kubectl));
+    let step =
+        by_user.map(|write| write.at).rfind(|at| *at <= fault && fault.since(*at).as_secs() < 3);
+    let since = step.unwrap_or(fault);
+    // The applications are stopped after the last look at the objects.
+    let is_look = |it: &&detsim_record::Operation| !history.registry_read(it.id).is_empty();
+    let looked =
+        history.own_operations().filter(is_look).last().map_or(Time::ZERO, |read| read.completed);
+    let ended = run.execution.deviations.iter().map(|it| it.at).fold(looked, Time::max);
+    (since, ended)
 }
 
 /// The writes to an object, and all writes and faults from the first fault on.
@@ -92,21 +111,7 @@ fn writes(run: &RunRecord, story: &Story, object: &str, room: Room) -> Table {
                 || object.strip_suffix('*').is_some_and(|stem| it.name().starts_with(stem))
         })
     };
-    let is_fault = |event: &&NemesisEvent| {
-        is_told(run, event)
-            && event.fault_events.iter().any(|it| !matches!(it, FaultEvent::Started(_)))
-    };
-    let fault = history.nemesis_events.iter().find(is_fault).map_or(Time::NEVER, |event| event.at);
-    // A fault that strikes a write comes after the user's step that has led to it.
-    let by_user = all.iter().filter(|it| it.request.is_some_and(|request| request.is_from_kubectl));
-    let step =
-        by_user.map(|write| write.at).rfind(|at| *at <= fault && fault.since(*at).as_secs() < 3);
-    let since = step.unwrap_or(fault);
-    // The applications are stopped after the last look at the objects.
-    let is_look = |it: &&detsim_record::Operation| !history.registry_read(it.id).is_empty();
-    let looked =
-        history.own_operations().filter(is_look).last().map_or(Time::ZERO, |read| read.completed);
-    let ended = run.execution.deviations.iter().map(|it| it.at).fold(looked, Time::max);
+    let (since, ended) = period(run, story, &all);
     let mut rows = Vec::new();
     for write in
         all.iter().filter(|write| write.at <= ended && (is_own(write) || since <= write.at))
@@ -137,11 +142,11 @@ fn writes(run: &RunRecord, story: &Story, object: &str, room: Room) -> Table {
         let what = format!("{verb} {}: {result}", target.unwrap_or_default());
         rows.push((*at, if is_own(write) { OWN } else { "" }, who, what, under));
     }
-    let events = history
-        .nemesis_events
-        .iter()
-        .filter(|it| (since..=ended).contains(&it.at) && is_told(run, it));
-    rows.extend(events.map(|event| (event.at, "!", "", event.what.clone(), String::new())));
+    for Band { from, to, what, ended_by, .. } in faults(run, story) {
+        let end = to.filter(|to| to > from).map(|to| (to, ended_by));
+        let events = [(*from, what)].into_iter().chain(end).filter(|(at, _)| *at <= ended.0);
+        rows.extend(events.map(|(at, what)| (Time(at), "!", "", what.clone(), String::new())));
+    }
     rows.sort_by_key(|(at, ..)| *at);
     // The other objects give way first, from the end on. Of an object's own writes, the middle does.
     let count = rows.len();

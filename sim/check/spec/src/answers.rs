@@ -55,7 +55,7 @@ impl Model {
                 format!("it failed with an error that does not apply: {}", refusal.text()),
             ),
             (Completion::Failed, Ok(_)) => (
-                Rule::FailedWriteApplied,
+                Rule::FailedRequestApplied,
                 "the client received an error, but the write took effect".to_owned(),
             ),
         };
@@ -368,7 +368,7 @@ mod tests {
             assert_eq!(rule(Completion::Answered(&reply)), expected);
         }
         assert_eq!(rule(Completion::Unknown), None);
-        assert_eq!(rule(Completion::Failed), Some(Rule::FailedWriteApplied));
+        assert_eq!(rule(Completion::Failed), Some(Rule::FailedRequestApplied));
         assert_eq!(rule(Completion::Refused(Refusal::LeaseNotFound)), Some(Rule::WrongReply));
     }
 }

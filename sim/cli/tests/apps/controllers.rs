@@ -39,7 +39,7 @@ fn a_correct_controller_with_pods_and_a_webhook_survives_every_point() {
     let printed = sweep(&workdir, &[&kubernetes, APPLY, "--app=./manager"], 0, &steps);
     assert_has(
         &printed,
-        &["a failed write", "a kill right after a write", "whose cache is behind"],
+        &["a failed request", "a kill right after a write", "whose cache is behind"],
     );
     assert!(!printed.contains("untested"), "{printed}");
 }

@@ -13,12 +13,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use detcd_os::usage::thread_cpu_time;
-use detsim::run::kubernetes::Reference;
+use detsim::run::kubernetes::{Reference, WithoutFaults};
 use detsim::run::{self, Registry, Setup};
 use detsim::swarm::apps::{AppSwarm, Baseline};
 use detsim::swarm::{Drawn, Swarm};
 use detsim::world::{Simulation, World, WorldError, WorldEvent};
 use detsim_deployment::read_launcher;
+use detsim_outcomes::run_summary::RunSummary;
 use detsim_record::words::panic_message;
 use detsim_record::{Ending, Observed, RunRecord, Time};
 
@@ -150,7 +151,7 @@ impl<'a> Case<'a> {
         // If no script can be drawn, the record of that failure shows the scenario's sample script.
         let script = &*choice.amend(&drawn.as_deref().unwrap_or(self.scenario).script);
         let setup = Setup { scenario: &self.scenario.name, script, seed: self.seed };
-        let reference = choice.references.of(self, script);
+        let reference = self.reference(script);
         let began = thread_cpu_time();
         // The world is kept outside the closure, so that the members' logs and files survive a
         // panic of the harness.
@@ -189,6 +190,33 @@ impl<'a> Case<'a> {
         record.plan = header::of_run(&record.plan, &record);
         interrupt::wait_if_signalled(&record);
         record
+    }
+
+    /// What `expect reconciled` requires in this case's `script`. The first case that needs the two runs
+    /// without faults makes them.
+    fn reference(&self, script: &detsim::language::Script) -> Reference {
+        let Some(without_faults) = WithoutFaults::of(script) else { return Reference::default() };
+        let choice = &self.world().for_references();
+        if let Some(known) =
+            workers::lock(&choice.learned).iter().find_map(|it| without_faults.reference(it))
+        {
+            return known;
+        }
+        let mut seeds = 1..;
+        let runs: [RunRecord; 2] = without_faults.scripts().map(|script| {
+            let scenario = &Loaded::generated(script, self.scenario.registry);
+            Case { scenario, seed: seeds.next().expect("it has no end"), choice }.run()
+        });
+        let failed = runs.iter().find(|run| !run.verdict.is_green());
+        let why = |run| {
+            format!("a run without faults has not passed: {}", RunSummary::of(run).explanation)
+        };
+        let learned = without_faults.learn([&runs[0].observed, &runs[1].observed], failed.map(why));
+        let reference = without_faults.reference(&learned).expect("they are its own runs");
+        if !runs.iter().any(|run| matches!(run.execution.ending, Ending::Abandoned(_))) {
+            workers::lock(&choice.learned).push(learned);
+        }
+        reference
     }
 
     /// Runs the scenario in `world`. The run is abandoned if the probe or a signal asks for that, or

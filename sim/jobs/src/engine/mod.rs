@@ -52,7 +52,6 @@ mod memory;
 mod named;
 pub mod paths;
 pub mod progress;
-mod references;
 pub mod seeds;
 pub(crate) mod settings;
 pub mod shrink;

@@ -151,13 +151,13 @@ pub enum StallSites {
 /// What happens to a controller's requests to the API server of Kubernetes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Interception {
-    /// One write has this fate.
-    Write {
+    /// One request has this fate.
+    Request {
         /// What happens to it.
-        fate: WriteFate,
+        fate: Fate,
         /// Its verb and resource: `update widgets/status`.
         request: String,
-        /// It is the nth such write from now, starting at 1.
+        /// It is the nth such request from now, starting at 1.
         count: u32,
     },
     /// The events of the watches of this resource, or of [`Interception::ALL`], are held back.
@@ -173,15 +173,17 @@ impl Interception {
     pub const ALL: &str = "all";
 }
 
-/// What happens to an intercepted write.
+/// What happens to an intercepted request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WriteFate {
+pub enum Fate {
     /// It has no effect, and gets the status 500.
     Fails,
     /// It takes effect, but its connection is reset before the response arrives.
     LosesResponse,
     /// It takes effect, and the controller is killed before the response arrives.
     Kills,
+    /// It takes effect, but its response is held back.
+    IsLate,
 }
 
 /// An endpoint of a link.

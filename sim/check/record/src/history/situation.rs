@@ -54,8 +54,10 @@ situations! {
     OwnRestart,
     /// a restored cluster
     Restore,
-    /// a failed write
-    FailedWrite,
+    /// a late response
+    LateResponse,
+    /// a failed request
+    FailedRequest,
     /// a kill right after a write
     KillAfterWrite,
     /// a cache that lags
@@ -67,7 +69,12 @@ situations! {
 impl Situation {
     /// Whether only a Kubernetes controller can meet it.
     pub const fn is_of_controllers(self) -> bool {
-        use Situation::{FailedWrite, KillAfterWrite, LaggingCache, StaleApiServer};
-        matches!(self, FailedWrite | KillAfterWrite | LaggingCache | StaleApiServer)
+        use Situation::{
+            FailedRequest, KillAfterWrite, LaggingCache, LateResponse, StaleApiServer,
+        };
+        matches!(
+            self,
+            LateResponse | FailedRequest | KillAfterWrite | LaggingCache | StaleApiServer
+        )
     }
 }

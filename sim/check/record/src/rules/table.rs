@@ -342,7 +342,7 @@ rules! {
     => "A write took effect twice: {first} is in the log more than once"
 
     /// A write takes effect although it was reported as failed.
-    FailedWriteApplied "linearizability" / "failed-write-applied", Safety, Linearizability;
+    FailedRequestApplied "linearizability" / "failed-write-applied", Safety, Linearizability;
     => "A write that was reported as failed took effect: {first}"
 
     /// A log entry differs from the client request that it stands for.

@@ -103,7 +103,8 @@ pub struct Choice {
     /// Where sandboxed programs and their files are found.
     pub(crate) inputs: Arc<Inputs>,
     checkpoints: Option<Arc<Checkpoints>>,
-    pub(crate) references: super::references::References,
+    /// What the runs without faults have shown, for `expect reconciled`. Clones share it.
+    pub(super) learned: Arc<std::sync::Mutex<Vec<detsim::run::kubernetes::Learned>>>,
     coverage: Option<Arc<RunCoverage>>,
     reverted: Option<Reverted>,
     external: Option<external::Cluster>,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use detsim_language::ast::{Action, Targets};
-use detsim_language::fault::{Fault, Interception, WriteFate};
+use detsim_language::fault::{Fate, Fault, Interception};
 use detsim_record::kubernetes::USER;
 use detsim_record::{FaultKind, History, MemberIndex, Situation};
 use detsim_world::WorldError;
@@ -39,7 +39,7 @@ pub fn intercept<'a>(targets: &'a mut Targets, how: &'a Interception) -> Injecti
             }
             other => other.clone(),
         };
-        if !matches!(how, Interception::Write { .. }) {
+        if !matches!(how, Interception::Request { fate, .. } if fate != Fate::IsLate) {
             hosts.iter().for_each(|host| control.begin_member_fault(HELD_BACK, *host));
         }
         control.cluster.is_intercepted = true;
@@ -47,9 +47,10 @@ pub fn intercept<'a>(targets: &'a mut Targets, how: &'a Interception) -> Injecti
         control.world.inject(Fault::Intercept(hosts, Some(how)))
     };
     let noun = match how {
-        Interception::Write { fate: WriteFate::Fails, .. } => "failed write",
-        Interception::Write { fate: WriteFate::LosesResponse, .. } => "lost response",
-        Interception::Write { fate: WriteFate::Kills, .. } => "kill",
+        Interception::Request { fate: Fate::Fails, .. } => "failed request",
+        Interception::Request { fate: Fate::IsLate, .. } => "late response",
+        Interception::Request { fate: Fate::LosesResponse, .. } => "lost response",
+        Interception::Request { fate: Fate::Kills, .. } => "kill",
         Interception::Lag(_) => "lagging watch",
         Interception::StaleAt(_) | Interception::StaleAfter(_) => "stale API server",
     };
@@ -81,19 +82,22 @@ pub fn note_struck(
     request: &str,
 ) -> Result<Situation, WorldError> {
     control.omissions.interceptions.retain(|(armed, _)| armed != how);
-    let Interception::Write { fate, .. } = how else {
+    let Interception::Request { fate, .. } = how else {
         let is_lag = matches!(how, Interception::Lag(_));
         return Ok(if is_lag { Situation::LaggingCache } else { Situation::StaleApiServer });
     };
     let name = control.cluster[host].name.clone();
     let (situation, what) = match fate {
-        WriteFate::Fails => (Situation::FailedWrite, format!("{name}'s `{request}` fails")),
-        WriteFate::LosesResponse => {
+        Fate::Fails => (Situation::FailedRequest, format!("{name}'s `{request}` fails")),
+        Fate::LosesResponse => {
             (Situation::LostAnswer, format!("{name} loses the response to `{request}`"))
         }
-        WriteFate::Kills => (Situation::KillAfterWrite, format!("kill {name} after `{request}`")),
+        Fate::IsLate => {
+            (Situation::LateResponse, format!("{name} waits for the response to `{request}`"))
+        }
+        Fate::Kills => (Situation::KillAfterWrite, format!("kill {name} after `{request}`")),
     };
-    if *fate != WriteFate::Kills {
+    if *fate != Fate::Kills {
         control.begin_member_fault(STRUCK, host);
     } else if control.cluster[host].is_up() {
         control.world.inject(Fault::Kill(host))?;

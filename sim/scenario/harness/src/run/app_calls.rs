@@ -4,10 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use detsim_language::fault::Interception;
 use detsim_record::{
     App, Call, Claim, ClientId, Deviation, DeviationKind, MemberIndex, OpId, Outcome, Refused,
     Time, TimedClaim, Watched, words,
 };
+use detsim_world::sidecars::Database;
 use detsim_world::{AppEvent, CallId};
 
 use super::activity::LastAttempt;
@@ -184,6 +186,36 @@ pub fn app_event(
     answered.map_or(Ok(()), |request| super::kubernetes::note_answered(runner, &request))
 }
 
+/// Records what an interception has done to a request of the application with this index.
+fn note_intercepted(
+    runner: &mut Runner<'_>,
+    index: usize,
+    how: &Interception,
+    request: &str,
+) -> Result<(), Stop> {
+    let host = runner.history.apps[index].host.expect("only an application with a host is relayed");
+    let met = note_struck(
+        &mut Control { source: Source::Schedule, ..runner.control() },
+        host,
+        how,
+        request,
+    )?;
+    runner.history.apps[index].intercepted.push((runner.world.now(), met));
+    Ok(())
+}
+
+/// Records a database file that has appeared on the disk of the application with this index.
+fn note_stored(runner: &mut Runner<'_>, index: usize, path: String, database: &Database) {
+    let app = &mut runner.history.apps[index];
+    app.restored_into.extend(database.restored_directory(&path));
+    if !runner.cluster.generations.snapshots.contains_key(&database.digest) {
+        let host = app.host.expect("only an application with a host has a disk");
+        let client = runner.traffic.new_client();
+        app.clients.insert(client);
+        runner.control().note_snapshot(host, client, path, database);
+    }
+}
+
 /// Adds an event to the history, or carries out what it asks for. `index` is that of its
 /// application.
 fn record(runner: &mut Runner<'_>, index: usize, event: AppEvent) -> Result<(), Stop> {
@@ -240,27 +272,14 @@ fn record(runner: &mut Runner<'_>, index: usize, event: AppEvent) -> Result<(), 
         AppEvent::Claimed(earliest, claim) => {
             app.claims.push(TimedClaim { earliest, latest: now, claim });
         }
-        AppEvent::Intercepted(how, request) => {
-            let host = host.expect("only an application with a host is relayed");
-            let mut control = Control { source: Source::Schedule, ..runner.control() };
-            let met = note_struck(&mut control, host, &how, &request)?;
-            runner.history.apps[index].intercepted.push((now, met));
-        }
+        AppEvent::Intercepted(how, request) => note_intercepted(runner, index, &how, &request)?,
         AppEvent::Commanded(id, line) => {
             // Any command may be part of a restore, after which the script expects the revision to
             // go back. So its later calls count as those of new clients.
             idle.clear();
             systemctl::run(runner, host.expect("only a sidecar runs `systemctl`"), id, &line)?;
         }
-        AppEvent::Stored(path, database) => {
-            app.restored_into.extend(database.restored_directory(&path));
-            if !runner.cluster.generations.snapshots.contains_key(&database.digest) {
-                let host = host.expect("only an application with a host has a disk");
-                let client = runner.traffic.new_client();
-                app.clients.insert(client);
-                runner.control().note_snapshot(host, client, path, &database);
-            }
-        }
+        AppEvent::Stored(path, database) => note_stored(runner, index, path, &database),
         AppEvent::Misbehaved(how) => {
             let (statement, line) =
                 declaration(runner, host.expect("only an application with a host has output"));

@@ -249,23 +249,25 @@ syntax! {
         {names_only: Switch("names-only")} {back: BACK}];
 }
 
-const WRITE: Check<Word<String>> = Check(
+const API_REQUEST: Check<Word<String>> = Check(
     QUOTED,
     |text| {
-        let verbs = ["create", "update", "patch", "delete", "deletecollection"];
+        let verbs = ["create", "update", "patch", "delete", "deletecollection", "get", "list"];
         text.split_once(' ').is_some_and(|(verb, _)| verbs.contains(&verb))
     },
-    "name a write by its verb and resource, as in `\"create jobs\"` or `\"update widgets/status\"`",
+    "name a request by its verb and resource, as in `\"create jobs\"` or `\"update widgets/status\"`",
 );
 
 syntax! {
     const INTERCEPTION: Interception;
-    Interception::Write { fate: WriteFate::Fails, request, count } =
-        [{request: Set("fail", WRITE)} {count: COUNT}];
-    Interception::Write { fate: WriteFate::LosesResponse, request, count } =
-        [{request: Set("lose-response", WRITE)} {count: COUNT}];
-    Interception::Write { fate: WriteFate::Kills, request, count } =
-        [{request: Set("kill-after", WRITE)} {count: COUNT}];
+    Interception::Request { fate: Fate::Fails, request, count } =
+        [{request: Set("fail", API_REQUEST)} {count: COUNT}];
+    Interception::Request { fate: Fate::LosesResponse, request, count } =
+        [{request: Set("lose-response", API_REQUEST)} {count: COUNT}];
+    Interception::Request { fate: Fate::Kills, request, count } =
+        [{request: Set("kill-after", API_REQUEST)} {count: COUNT}];
+    Interception::Request { fate: Fate::IsLate, request, count } =
+        [{request: Set("hold-response", API_REQUEST)} {count: COUNT}];
     Interception::Lag(resource) = [{resource: Set("lag", TEXT)}];
     Interception::StaleAt(revision) = [{revision: Set("stale-at", INTEGER)}];
     Interception::StaleAfter(step) = [{step: Set("stale-after", TEXT)}];

@@ -20,7 +20,7 @@ const QUIET: [Duration; 2] = [Duration::from_secs(35), Duration::from_secs(70)];
 /// A scenario without its faults. Scenarios that differ only in their faults have the same statements.
 #[derive(Debug)]
 pub struct WithoutFaults {
-    /// Its statements, in which no `expect reconciled` directly follows another.
+    /// Its statements, with exactly one `expect reconciled` after each step.
     statements: Vec<Statement>,
     /// For each `expect reconciled` of the scenario, the number of the one that stands for it here.
     checks: Vec<usize>,
@@ -86,16 +86,17 @@ impl WithoutFaults {
                             .filter(|it| is_app(it) && !started.contains(it))
                             .cloned(),
                     );
+                    // The user waits for the controller before each step.
+                    let is_step = !new.is_empty() && !new.iter().any(is_controller);
+                    statements.extend(
+                        (is_step && statements.last() != Some(&reconciled))
+                            .then(|| reconciled.clone()),
+                    );
                     started.extend(new.clone());
                     statements.extend(
                         (!new.is_empty())
                             .then(|| Statement::Do(Action::Start(StartAction::plain(new)))),
                     );
-                }
-                (Statement::Expect(Expect::Exits { targets, .. }), _, Some(_))
-                    if !targets.iter().any(is_controller) =>
-                {
-                    statements.push(statement.clone());
                 }
                 (_, _, Some(_)) | (Statement::At(..), ..) => {}
                 (Statement::Do(action), None, None)

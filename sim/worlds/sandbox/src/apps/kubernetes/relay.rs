@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use detsim_language::fault::{Interception, WriteFate};
+use detsim_language::fault::{Fate, Interception};
 use detsim_record::MemberIndex;
 use detsim_servers::tls::Client;
 use detsim_world::tls::{Connector, Encryption};
@@ -51,7 +51,7 @@ struct Connection {
     /// The bytes of the current request's body that are still to come.
     body_left: usize,
     response: Response,
-    /// The events that are held back.
+    /// What is held back of the response.
     held: Vec<u8>,
 }
 
@@ -66,6 +66,8 @@ enum Response {
     /// It is discarded, and its beginning triggers this interception of this request.
     Strikes(Interception, String),
     Discarded,
+    /// It is held back until the interceptions end.
+    Held,
 }
 
 /// A response with a `Status` object.
@@ -100,10 +102,13 @@ impl Relay {
         self.interceptions.push(Active { hosts, interception, matched: 0 });
     }
 
-    /// Ends all interceptions, and delivers the events that they have held back.
+    /// Ends all interceptions, and delivers what they have held back.
     pub fn end(&mut self) {
         self.interceptions.clear();
         for (socket, connection) in &mut self.connections {
+            if let Response::Held = connection.response {
+                connection.response = Response::Passes;
+            }
             let held = std::mem::take(&mut connection.held);
             self.outputs
                 .extend((!held.is_empty()).then_some((*socket, Output::ToController(held))));
@@ -155,18 +160,21 @@ impl Relay {
 
     /// Decides what becomes of a request, and changes it if it is to read stale objects.
     fn response_to(&mut self, socket: Socket, head: &mut Head) -> Response {
-        let write = head.write();
+        let named = head.class();
         let mut response = head.watched().map_or(Response::Passes, Response::Events);
         for active in self.interceptions.iter_mut().filter(|it| it.hosts.contains(&socket.0)) {
             let struck = |what: &str| Output::Struck(active.interception.clone(), what.to_owned());
-            match (&active.interception, &write) {
-                (Interception::Write { fate, request, count }, Some((class, what)))
+            match (&active.interception, &named) {
+                (Interception::Request { fate, request, count }, Some((class, what)))
                     if request == class =>
                 {
                     active.matched += 1;
-                    if active.matched == *count && *fate == WriteFate::Fails {
+                    if active.matched == *count && *fate == Fate::Fails {
                         self.outputs.push((socket, struck(what)));
                         return failure(500, "InternalError", "etcdserver: leader changed");
+                    } else if active.matched == *count && *fate == Fate::IsLate {
+                        self.outputs.push((socket, struck(what)));
+                        response = Response::Held;
                     } else if active.matched == *count {
                         response = Response::Strikes(active.interception.clone(), what.clone());
                     }
@@ -205,11 +213,12 @@ impl Relay {
             }
             Response::Strikes(interception, what) => {
                 self.outputs.push((socket, Output::Struck(interception.clone(), what.clone())));
-                if let Interception::Write { fate: WriteFate::LosesResponse, .. } = interception {
+                if let Interception::Request { fate: Fate::LosesResponse, .. } = interception {
                     self.outputs.push((socket, Output::Reset));
                 }
                 connection.response = Response::Discarded;
             }
+            Response::Held => connection.held.extend(plain),
             Response::Discarded => {}
         }
         self.connections.insert(socket, connection);

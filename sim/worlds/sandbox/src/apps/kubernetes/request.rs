@@ -65,10 +65,13 @@ impl Head {
         Some((*self.parts().first().filter(|_| self.asks("watch"))?).to_owned())
     }
 
-    /// For a write, the verb and resource by which `intercept` names it, and its verb and object.
-    pub fn write(&self) -> Option<(String, String)> {
+    /// Unless it is a watch, the verb and resource by which `intercept` names it, and its verb and object.
+    pub fn class(&self) -> Option<(String, String)> {
         let parts = self.parts();
         let verb = match &*self.method {
+            "GET" if self.asks("watch") => return None,
+            "GET" if parts.len() > 1 => "get",
+            "GET" => "list",
             "POST" => "create",
             "PUT" => "update",
             "PATCH" => "patch",
@@ -113,18 +116,20 @@ mod tests {
     }
 
     #[test]
-    fn a_write_is_named_as_the_audit_log_names_it() {
+    fn a_request_is_named_as_the_audit_log_names_it() {
         for (line, class) in [
             ("POST /api/v1/namespaces/a/configmaps?fieldManager=x", "create configmaps"),
             ("PUT /apis/g.test/v1/namespaces/a/widgets/b/status", "update widgets/status"),
+            ("GET /api/v1/namespaces/a/secrets/b", "get secrets"),
+            ("GET /api/v1/secrets?limit=500", "list secrets"),
             ("PATCH /apis/g.test/v1/gadgets/b", "patch gadgets"),
             ("DELETE /api/v1/namespaces/a", "delete namespaces"),
             ("DELETE /api/v1/namespaces/a/pods?labelSelector=x", "deletecollection pods"),
             ("PUT /api/v1/namespaces/a/finalize", "update namespaces/finalize"),
         ] {
-            assert_eq!(head(line).write().unwrap().0, class);
+            assert_eq!(head(line).class().unwrap().0, class);
         }
-        assert_eq!(head("GET /api/v1/pods?watch=True").write(), None);
+        assert_eq!(head("GET /api/v1/pods?watch=True").class(), None);
         assert_eq!(head("GET /api/v1/pods?watch=True").watched().as_deref(), Some("pods"));
     }
 

@@ -96,7 +96,7 @@ impl Hosts {
                     Report::Printed(_, bytes) => guest.printed += str::from_utf8(&bytes).unwrap(),
                     Report::Stalled(..) => guest.stalls += 1,
                     Report::Refused(what) => guest.refused.push(what),
-                    Report::Synced | Report::Traffic(..) => {}
+                    Report::Synced | Report::Traffic(..) | Report::Relayed(..) => {}
                     Report::Exited(_) | Report::Unsupported(..) => {
                         self.kernel.kill(host);
                         guest.end = Some(report);

@@ -88,7 +88,7 @@ pub(in crate::check) fn check(
                     Rule::DoubleWrite,
                     Rule::UnowedWrite,
                     Rule::AlteredWrite,
-                    Rule::FailedWriteApplied,
+                    Rule::FailedRequestApplied,
                     Rule::RealTimeOrder,
                 ],
                 logged.entries,

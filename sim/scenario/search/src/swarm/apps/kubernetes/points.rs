@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use detsim_language::ast::{Action, Statement, Target};
-use detsim_language::fault::{Interception, WriteFate};
+use detsim_language::fault::{Fate, Interception};
 use detsim_language::value::show_duration;
-use detsim_record::kubernetes::Object;
+use detsim_record::kubernetes::{ApiRequest, Object};
 use detsim_record::{RunRecord, Time};
 
 use super::super::{RESTORE, restore};
@@ -31,8 +31,10 @@ pub struct Point {
 
 #[derive(Clone, Debug)]
 enum Kind {
-    /// One write meets its fate.
-    Write(Interception),
+    /// One request meets its fate.
+    Request(Interception),
+    /// One write meets its fate, and the user takes the next step before the controller goes on.
+    Overtaken(Interception),
     /// The cache of a resource lags, while writes succeed.
     Lag(String),
     /// The controller is killed before it has seen the events of a resource.
@@ -66,6 +68,23 @@ pub struct Fault {
     pub then: String,
 }
 
+/// Of the reads with one verb and resource, this many fail in turn. They repeat in each step, so they
+/// fail only in the first `READ_STEPS` that have them: when an object is new, and when it is not.
+const READS_MAX: u32 = 8;
+const READ_STEPS: u32 = 2;
+
+/// Each request's verb and resource, and its number among those that share them.
+fn numbered<'a>(requests: impl Iterator<Item = &'a ApiRequest>) -> Vec<(String, u32)> {
+    let mut counts = BTreeMap::new();
+    let mut next =
+        |class: String| *counts.entry(class).and_modify(|count| *count += 1).or_insert(1);
+    requests.map(|request| (request.class(), next(request.class()))).collect()
+}
+
+fn aimed(fate: Fate, (request, count): &(String, u32)) -> Interception {
+    Interception::Request { fate, request: request.clone(), count: *count }
+}
+
 /// Lists the points of a run that has taken all `steps` without faults, and counts the writes of each
 /// step. `stored` has the objects after the user's first manifests.
 pub fn of(
@@ -77,38 +96,46 @@ pub fn of(
     let history = &record.history;
     let requests = history.api_server().into_iter().flat_map(|server| server.api_requests());
     let requests = Vec::from_iter(requests.filter(|(_, request)| request.code.is_none()));
-    let is_own = |user: &str| cast.copies.contains(&user);
-    let watches = requests.iter().filter(|(_, it)| is_own(&it.user) && it.verb == "watch");
-    let watched = BTreeSet::from_iter(watches.map(|(_, request)| request.resource()));
+    let is_own = |request: &&ApiRequest| cast.copies.contains(&&*request.user);
+    let watches = requests.iter().map(|(_, it)| *it).filter(is_own).filter(|it| it.verb == "watch");
+    let watched = BTreeSet::from_iter(watches.map(ApiRequest::resource));
     let has_webhooks = stored.iter().any(|object| object.kind().ends_with("WebhookConfiguration"));
     let has_finalizers = user_objects(stored).iter().any(|it| !it.metadata("finalizers").is_null());
-    let has_lease = history.election_lease().is_some();
-    let (mut points, mut began) = (Vec::new(), Time::ZERO);
+    let (mut points, mut began, mut read_in) = (Vec::new(), Time::ZERO, BTreeMap::new());
     for (index, read) in record.execution.reconciled.iter().enumerate() {
         let ended = history.operation(*read).completed;
         let period = std::mem::replace(&mut began, ended)..ended;
-        let writes = requests.iter().filter(|(at, it)| period.contains(at) && it.kind() == "write");
-        let writes = Vec::from_iter(writes.map(|(_, request)| *request));
-        let mut kinds = Vec::new();
-        // The stand-ins write past the API server: they delete garbage, and start pods.
+        let of_kind = |kind| {
+            requests
+                .iter()
+                .filter(|(at, _)| period.contains(at))
+                .map(|(_, it)| *it)
+                .filter(move |it| it.kind() == kind)
+        };
         let is_deletion = steps[index].purpose == Purpose::Deletion;
+        let mut kinds = Vec::new();
+        // The stand-in deletes garbage past the API server.
         let changed = watched
             .iter()
-            .filter(|it| is_deletion || writes.iter().any(|write| write.resource() == **it));
+            .filter(|it| is_deletion || of_kind("write").any(|write| write.resource() == **it));
         for resource in changed.filter(|_| index > 0) {
             kinds.extend([Kind::Lag((*resource).to_owned()), Kind::Missed((*resource).to_owned())]);
         }
-        let mut counts = BTreeMap::new();
-        for write in writes.iter().filter(|write| is_own(&write.user)) {
-            let count = *counts.entry(write.class()).and_modify(|count| *count += 1).or_insert(1);
-            steps[index].writes += 1;
-            for fate in [WriteFate::Kills, WriteFate::LosesResponse, WriteFate::Fails] {
-                kinds.push(Kind::Write(Interception::Write {
-                    fate,
-                    request: write.class(),
-                    count,
-                }));
-            }
+        let writes = numbered(of_kind("write").filter(is_own));
+        steps[index].writes = writes.len();
+        for write in &writes {
+            kinds.extend(
+                [Fate::Kills, Fate::LosesResponse, Fate::Fails]
+                    .map(|fate| Kind::Request(aimed(fate, write))),
+            );
+        }
+        for read in numbered(
+            of_kind("read").filter(is_own).filter(|it| index > 0 && it.resource() != "leases"),
+        ) {
+            let earlier_steps = read_in.entry(read.clone()).or_insert(0);
+            *earlier_steps += 1;
+            let is_wanted = read.1 <= READS_MAX && (*earlier_steps <= READ_STEPS || is_deletion);
+            kinds.extend(is_wanted.then(|| Kind::Request(aimed(Fate::Fails, &read))));
         }
         if index > 0 {
             // A webhook that is down keeps the user from acting at all.
@@ -119,16 +146,28 @@ pub fn of(
             });
             kinds.extend((index.max(2) - 1..=index).map(Kind::Stale));
             kinds.extend([Kind::Partition, Kind::BrokenWatch, Kind::Restore]);
-            kinds.extend(has_lease.then_some(Kind::Paused));
+            kinds.extend(history.election_lease().map(|_| Kind::Paused));
         }
-        let is_undone =
-            steps.get(index + 1).is_some_and(|next| next.purpose == Purpose::Recreation);
-        kinds.extend(
-            (is_deletion && is_undone && !has_finalizers && !has_webhooks)
-                .then_some(Kind::DownForTwo),
-        );
+        // If a step that creates objects is overtaken, they may rightly never exist.
+        let creates = writes.iter().any(|(request, _)| request.starts_with("create "));
+        match steps.get(index + 1).map(|next| next.purpose) {
+            Some(Purpose::Recreation) if has_finalizers => {
+                kinds
+                    .extend(writes.last().map(|write| Kind::Overtaken(aimed(Fate::IsLate, write))));
+            }
+            Some(Purpose::Recreation) if !has_webhooks => kinds.push(Kind::DownForTwo),
+            Some(Purpose::Change) if index > 1 && !is_deletion && !creates => {
+                kinds.extend(writes.iter().map(|write| Kind::Overtaken(aimed(Fate::Kills, write))));
+            }
+            _ => {}
+        }
         points.push(kinds);
     }
+    in_turns(points, steps)
+}
+
+/// Orders the points of all steps.
+fn in_turns(points: Vec<Vec<Kind>>, steps: &[Step]) -> Vec<Point> {
     // The steps take turns, so that a sweep that is cut short has tried each of them. To create objects
     // again mostly repeats the first step, so that comes last.
     let mut turns = Vec::new();
@@ -150,10 +189,11 @@ impl Kind {
     /// In which round a sweep tries it in this step. A fault comes later if an earlier one is similar.
     fn round(&self, step: usize) -> u8 {
         match self {
-            Kind::Write(Interception::Write { fate: WriteFate::LosesResponse, .. })
+            Kind::Request(Interception::Request { fate: Fate::LosesResponse, .. })
             | Kind::Paused => 1,
             Kind::Stale(seen) if *seen == step => 1,
-            Kind::Write(_) | Kind::Lag(_) | Kind::Down | Kind::DownForTwo | Kind::Stale(_) => 0,
+            Kind::Overtaken(_) => 0,
+            Kind::Request(_) | Kind::Lag(_) | Kind::Down | Kind::DownForTwo | Kind::Stale(_) => 0,
             Kind::Missed(resource) if resource == Interception::ALL => 0,
             Kind::Missed(_) | Kind::Partition | Kind::BrokenWatch | Kind::Restore => 2,
         }
@@ -171,11 +211,12 @@ impl Point {
     /// The nemesis by which `without=` leaves it out.
     pub fn nemesis(&self) -> &'static str {
         match self.kind {
-            Kind::Write(Interception::Write { fate: WriteFate::Kills, .. })
+            Kind::Request(Interception::Request { fate: Fate::Kills, .. })
             | Kind::Missed(_)
             | Kind::Down
             | Kind::DownForTwo => "kill",
-            Kind::Write(_) => "lost-answer",
+            Kind::Overtaken(Interception::Request { fate: Fate::Kills, .. }) => "kill",
+            Kind::Request(_) | Kind::Overtaken(_) => "lost-answer",
             Kind::Lag(_) | Kind::Partition => "partition",
             Kind::Stale(_) => "stale-member",
             Kind::BrokenWatch => "broken-watch",
@@ -186,7 +227,18 @@ impl Point {
 
     /// Whether its fault leaves the other steps alone.
     pub fn is_within_step(&self) -> bool {
-        !matches!(self.kind, Kind::DownForTwo)
+        !matches!(self.kind, Kind::DownForTwo | Kind::Overtaken(_))
+    }
+
+    /// The lines before, between and after its step and the next one.
+    fn over_two_steps(
+        &self,
+        before: String,
+        between: String,
+        after: String,
+    ) -> Vec<(usize, Fault)> {
+        let first = Fault { before, after: between, skips_check: true, ..Fault::default() };
+        vec![(self.step, first), (self.step + 1, Fault { after, ..Fault::default() })]
     }
 
     /// Its statements, by the indices of their steps. A lasting fault takes `time`.
@@ -206,7 +258,7 @@ impl Point {
         let (wait, lease) = (pass(time), lease.unwrap_or_default());
         let (kill, start) = (format!("kill {copies}\n"), format!("start {copies}\n"));
         let (before, after) = match &self.kind {
-            Kind::Write(how) => (intercept(how.clone()), String::new()),
+            Kind::Request(how) => (intercept(how.clone()), String::new()),
             Kind::Lag(resource) => {
                 (intercept(Interception::Lag(resource.clone())), wait + "heal\n")
             }
@@ -215,13 +267,20 @@ impl Point {
                 format!("{wait}{kill}heal\n{start}"),
             ),
             Kind::Down => (kill, wait + &start),
-            Kind::DownForTwo => {
-                let after = steps[self.step].exits() + &wait;
-                let deletion = Fault { before: kill, after, skips_check: true, ..Fault::default() };
-                return vec![
-                    (self.step, deletion),
-                    (self.step + 1, Fault { after: wait + &start, ..Fault::default() }),
-                ];
+            Kind::DownForTwo => return self.over_two_steps(kill, wait.clone(), wait + &start),
+            // A deletion that is not over would swallow the next step, so the user takes that again.
+            Kind::Overtaken(how @ Interception::Request { fate: Fate::IsLate, .. }) => {
+                let again = steps[self.step + 1].statement();
+                let after = format!("{wait}heal\nstand-in 10s quiet\n{again}\n");
+                return self.over_two_steps(intercept(how.clone()), wait, after);
+            }
+            // A killed controller is back after a second.
+            Kind::Overtaken(how) => {
+                return self.over_two_steps(
+                    intercept(how.clone()),
+                    pass(Duration::from_millis(500)),
+                    String::new(),
+                );
             }
             Kind::Stale(seen) => {
                 let stale =

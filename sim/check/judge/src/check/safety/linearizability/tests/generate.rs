@@ -19,7 +19,7 @@ pub enum Defect {
     /// A write takes effect twice.
     DoubledWrite,
     /// A failed write takes effect.
-    FailedWriteApplied,
+    FailedRequestApplied,
     /// A read is answered from the past.
     StaleRead,
     /// Two clients get each other's replies.
@@ -38,7 +38,7 @@ impl Defect {
     pub const ALL: [Defect; 9] = [
         Defect::DroppedWrite,
         Defect::DoubledWrite,
-        Defect::FailedWriteApplied,
+        Defect::FailedRequestApplied,
         Defect::StaleRead,
         Defect::SwappedReplies,
         Defect::WrongRevision,
@@ -62,7 +62,7 @@ pub fn run(seed: u64, clients: u64, operations: u64, defect: Option<Defect>) -> 
     let mut script = Script::new();
     let mut planned = plan(&mut draw, &mut script, clients, operations);
     let corrupted = match defect {
-        Some(Defect::DroppedWrite | Defect::DoubledWrite | Defect::FailedWriteApplied) => {
+        Some(Defect::DroppedWrite | Defect::DoubledWrite | Defect::FailedRequestApplied) => {
             let writes: Vec<usize> = (0..planned.len())
                 .filter(|&at| {
                     let call = &script.history.operations[planned[at].op.0 as usize].call;
@@ -233,7 +233,7 @@ fn execute(planned: &Planned, model: &mut Model, script: &mut Script, defect: Op
     }
     if planned.is_unknown {
         script.unknown(op, planned.ends);
-    } else if defect == Some(Defect::FailedWriteApplied) {
+    } else if defect == Some(Defect::FailedRequestApplied) {
         script.fail(op, planned.ends, "etcdserver: too many requests");
     } else {
         end(script, op, planned.ends, result);

@@ -9,8 +9,9 @@ use detsim_record::KeyValue;
 use detsim_record::kubernetes::{Fields, Object};
 
 /// The kinds in which the built-in controllers keep their own records.
-const BUILT_IN_RECORDS: [&str; 4] =
-    ["ControllerRevision", "EndpointSlice", "Endpoints", "ReplicaSet"];
+const BUILT_IN_RECORDS: [&str; 3] = ["EndpointSlice", "Endpoints", "ReplicaSet"];
+/// The kind in which any controller keeps the past versions of a template.
+const HISTORY: &str = "ControllerRevision";
 /// A field of a status that has one of these in its name tells the past.
 const PAST: [&str; 12] = [
     "time",
@@ -89,6 +90,7 @@ impl Scope {
             let is_left_out = |object: &mut Object| {
                 (is_owned(object, &schedules) && has_time_in_name(object))
                     || (is_owned(object, &left_out) && object.kind() == "Pod")
+                    || object.kind() == HISTORY
                     || self.is_built_in_record(object)
                     || self.ignored.iter().any(|kind| kind == object.kind())
             };

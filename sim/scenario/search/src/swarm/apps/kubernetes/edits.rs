@@ -75,9 +75,20 @@ fn add_managed<'a>(
         }
         Value::Array(elements) => {
             for (index, inner) in elements.iter().enumerate() {
-                // An element of a list with keys has a set of its own.
-                let key = format!("k:{}", json!({"name": inner["name"]}));
-                add_managed(within(index.to_string()), inner, &managed[key], all);
+                // An element of a list with keys has a set of its own, such as `k:{"port":80}`.
+                let is_own = |key: &str| {
+                    let key: Option<Value> = key.strip_prefix("k:").and_then(|it| it.parse().ok());
+                    key.as_ref()
+                        .and_then(Value::as_object)
+                        .is_some_and(|key| key.iter().all(|(name, it)| inner[name] == *it))
+                };
+                let own = managed.as_object().into_iter().flatten().find(|(key, _)| is_own(key));
+                add_managed(
+                    within(index.to_string()),
+                    inner,
+                    own.map_or(&Value::Null, |(_, it)| it),
+                    all,
+                );
             }
         }
         plain => all.push((path, plain)),

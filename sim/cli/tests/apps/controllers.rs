@@ -126,3 +126,18 @@ fn a_rejected_manifest_is_an_error_of_the_input() {
     with("--apply=lead.yaml", "the tier cannot change");
     with("--apply=silver.yaml", "--apply: silver.yaml: No such file");
 }
+
+#[test]
+#[ignore = "needs Kubernetes: .ci/full controllers"]
+fn generated_names_may_differ_from_those_without_faults() {
+    let (workdir, kubernetes) = workdir("generated-names");
+    let deployment = "apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: web}\nspec:\n  replicas: 2\n  \
+        selector: {matchLabels: {app: web}}\n  template:\n    metadata: {labels: {app: web}}\n    \
+        spec: {containers: [{name: web, image: web}]}\n";
+    std::fs::write(workdir.0.join("web.yaml"), deployment).unwrap();
+    let app = "--app=kube-controller-manager --kubeconfig=/etc/kubernetes/config --secure-port=0 \
+        --controllers=deployment,replicaset";
+    let steps =
+        ["--apply=web.yaml", "--apply=delete=web.yaml", "--without=kill,partition,stale-member"];
+    sweep(&workdir, &[&[&*kubernetes, app][..], &steps].concat(), 0, &["a failed request"]);
+}

@@ -107,9 +107,10 @@ impl WithoutFaults {
         Some(WithoutFaults { statements, checks })
     }
 
-    /// The scripts of the two runs.
+    /// The scripts of the two runs. The first shares its start with the scenario. The second begins later,
+    /// and with its own seed, because the API server draws all generated names from its time of start.
     pub fn scripts(&self) -> [Script; 2] {
-        QUIET.map(|time| {
+        let [first, mut second] = QUIET.map(|time| {
             let lines = self.statements.iter().map(|statement| match statement {
                 Statement::Expect(Expect::Reconciled) => {
                     Statement::StandIn { time, is_quiet: true }
@@ -118,7 +119,10 @@ impl WithoutFaults {
             });
             let check = Statement::Check { checkers: Vec::new() };
             Script { lines: lines.chain([check]).map(Line::from).collect() }.lenient()
-        })
+        });
+        second.lines.retain(|line| line.statement != Some(Statement::Reseed));
+        let is_action = |line: &Line| matches!(line.statement, Some(Statement::Do(_)));
+        [first, second.with_above(Statement::Wait(Duration::from_secs(1)), is_action)]
     }
 
     /// Derives the objects from the runs of [`Self::scripts`]. A `failure` is a clause that says why
@@ -182,11 +186,12 @@ mod tests {
     #[test]
     fn scenarios_that_differ_only_in_their_faults_share_their_runs_without_faults() {
         let plain = without_faults("reseed\nstart s\nexpect reconciled");
+        let [first, second] = plain.scripts().map(|script| script.to_string());
         assert!(
-            plain.scripts()[1]
-                .to_string()
-                .contains("wait 3s\nreseed\nstart a1\nstand-in 70s quiet\nstart s\n")
+            first.contains("wait 3s\nreseed\nstart a1\nstand-in 35s quiet\nstart s\n"),
+            "{first}"
         );
+        assert!(second.contains("wait 1s\nstart all\nstart api\nwait 3s\nstart a1\n"), "{second}");
         for (steps, checks) in [
             (
                 "kill a1\nreseed\nat 1s start s\nrun 9s\nstart a1 api s\nexpect reconciled",

@@ -28,8 +28,13 @@ const PAST: [&str; 12] = [
     "fail",
 ];
 /// Fields that Kubernetes counts up or draws at random, by the ends of their paths.
-const ASSIGNED: [&str; 4] =
-    [".nodePort", ".healthCheckNodePort", "kubernetes.io/revision", "].uid"];
+const ASSIGNED: [&str; 5] = [
+    ".nodePort",
+    ".healthCheckNodePort",
+    "kubernetes.io/revision",
+    "kubernetes.io/last-change-trigger-time",
+    "].uid",
+];
 /// The beginnings of the addresses of Services and pods.
 const ADDRESSES: [&str; 2] = ["10.96.", "10.244."];
 /// A name with this many digits at its end has a time in it.

@@ -38,7 +38,7 @@ pub fn tend(runner: &mut Runner<'_>) -> Result<bool, Stop> {
     for key in &keys {
         let change = match garbage.contains(&key) {
             true => collect(key),
-            false => start_pod(key),
+            false => run_pod(key),
         };
         if let Some(change) = change {
             let unchanged = Compare::equal(key.key.clone(), Target::Mod(key.mod_revision));
@@ -67,13 +67,19 @@ fn collect(key: &KeyValue) -> Option<TxnOp> {
     Some(put(key, &object.0))
 }
 
-/// Makes a pending pod ready, or lets it succeed if it belongs to a Job. It gets no node, so that
-/// nobody has to confirm its deletion.
-fn start_pod(key: &KeyValue) -> Option<TxnOp> {
-    let pod =
-        Some(key).filter(|key| key.key.0.starts_with(b"/registry/pods/")).and_then(Object::read);
+/// Makes a pending pod ready, or lets it succeed if it belongs to a Job. Removes a pod whose deletion
+/// waits for nothing else.
+fn run_pod(key: &KeyValue) -> Option<TxnOp> {
     let mut pod =
-        pod.filter(|pod| pod.0["status"]["phase"] == "Pending" && !pod.is_being_deleted())?;
+        Some(key).filter(|key| key.key.0.starts_with(b"/registry/pods/")).and_then(Object::read)?;
+    if pod.is_being_deleted() {
+        return pod
+            .metadata("finalizers")
+            .is_null()
+            .then(|| TxnOp::DeleteRange(DeleteRange::key(key.key.clone())));
+    } else if pod.0["status"]["phase"] != "Pending" {
+        return None;
+    }
     let runs = pod.owners().iter().all(|owner| owner["kind"] != "Job");
     let at = pod.metadata("creationTimestamp").clone();
     let ended = json!({"terminated": {"exitCode": 0, "reason": "Completed", "startedAt": at, "finishedAt": at}});

@@ -119,7 +119,11 @@ fn texts(object: &Object, stored: &[Object]) -> Vec<Edit> {
     edits(object, |path, old| {
         let text = old.as_str()?;
         let is_name = stored.iter().any(|other| other.metadata("name") == text);
+        // A word with a capital is one of a few constants, even if no schema says so.
+        let is_constant =
+            text.starts_with(char::is_uppercase) && text.chars().all(char::is_alphabetic);
         if is_name
+            || is_constant
             || path.ends_with("schedule")
             || REFERENCES.iter().any(|word| path.contains(word))
         {

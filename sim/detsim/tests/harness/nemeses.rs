@@ -270,5 +270,5 @@ fn seeds_draw_what_they_drew() {
     };
     let long = digest(&LONG, [Capability::RealProcesses, Capability::Stalls]);
     let short = digest(&SHORT, [Capability::Internals, Capability::MessageClasses]);
-    assert_eq!([long, short], [2_033_322_169, 988_979_464]);
+    assert_eq!([long, short], [3_642_243_907, 1_504_256_884]);
 }

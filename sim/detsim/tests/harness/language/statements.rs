@@ -25,7 +25,8 @@ fn check(statement: &str) {
     };
     let above = above
         .replace("member n4\n", if statement.starts_with("member ") { "" } else { "member n4\n" });
-    let text = format!("{above}{statement}{below}\n");
+    let app = if statement.starts_with("intercept ") { "app a1 cmd=manager\n" } else { "" };
+    let text = format!("{above}{app}{statement}{below}\n");
     match parse("it", &text, VOCABULARY) {
         Ok(script) => assert_eq!(script.to_string().replace("\n  ", "\n"), text),
         Err(errors) => panic!("{statement}: {}", errors[0]),

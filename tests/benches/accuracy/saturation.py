@@ -37,6 +37,8 @@ CONFIGURATIONS = {
     "16-KB": (16384, 16, 1000, 200, 20000, "1000/s..12000/s"),
     "40-KB-one-key": (40960, 64, 1, 100, 10000, "400/s..6000/s"),
 }
+# A closed loop of many clients with large keys, each of which makes the database grow.
+GROWING = (1024, 1024, 1000000, 1000, 25000)
 # The run to which the speed of the processor is fitted.
 FITTED = (2048, 16, 1000, 200, 50000)
 
@@ -82,7 +84,8 @@ def real(config, clients, puts):
     rate = float(re.search(r"Requests/sec:\s+(\S+)", printed)[1])
     busy = 100 * cpu_s * rate / puts
     per_put = {"bytes": written / puts, "syncs": syncs / puts}
-    return {"rate": rate, "busy": busy, "printed": printed, **per_put}
+    latency = {f"p{n}": 1e3 * float(re.search(rf"\b{n}% in (\S+)", printed)[1]) for n in [50, 99]}
+    return {"rate": rate, "busy": busy, "printed": printed, **per_put, **latency}
 
 
 def simulated(config, load, cpu="100%"):
@@ -96,7 +99,9 @@ def simulated(config, load, cpu="100%"):
     figures = {row["figure"]: float(row["value"]) for row in rows}
     rate = figures["put.achieved_per_s"]
     per_put = {name: figures[f"disk.{name}_per_s"] / rate for name in ["bytes", "syncs"]}
-    return {"rate": figures.get("saturation_per_s", float("nan")), "printed": printed, **per_put}
+    latency = {f"p{n}": figures[f"put.p{n}_ns"] / 1e6 for n in [50, 99]}
+    rate = rate if "clients=" in load else figures.get("saturation_per_s", float("nan"))
+    return {"rate": rate, "printed": printed, **per_put, **latency}
 
 
 def kept(name, measure, *arguments):
@@ -131,6 +136,13 @@ def main():
         ramps = [kept(f"{name}-{cpu}", simulated, config, config[5], cpu) for cpu in ["100%", speed]]
         busy = statistics.median(run["busy"] for run in runs)
         print(f"| {name} | {busy:.0f}% busy | {cells(runs, ramps, 'rate')} |", flush=True)
+    runs = [kept(f"growing-real-{run}", real, GROWING, *GROWING[3:]) for run in range(RUNS)]
+    load = f"clients={GROWING[3]}"
+    loops = [kept(f"growing-{cpu}", simulated, GROWING, load, cpu) for cpu in ["100%", speed]]
+    print(f"\n| figure | real (range) | default | ratio | fitted to {speed} | ratio |")
+    print("|---|--:|--:|--:|--:|--:|")
+    for key in ["rate", "p50", "p99", "bytes"]:
+        print(f"| {key} | {cells(runs, loops, key)} |")
     print("\n| puts of | clients | for each put | real (range) | sandbox | ratio |")
     print("|---|--:|---|--:|--:|--:|")
     for name, config in list(chosen.items())[:3]:

@@ -182,7 +182,18 @@ impl Report {
             answer: self.fit.clone(),
             tables: Vec::new(),
         }];
-        parts.extend(self.comparisons.iter().map(comparison::part));
+        let headroom_of = |title: &String| {
+            self.headroom.get(&self.subjects.iter().position(|it| it.title() == *title)?)
+        };
+        for compared in &self.comparisons {
+            let (mut part, [a, b]) = (comparison::part(compared), &compared.titles);
+            if self.comparisons.len() > 1 {
+                part.heading += &format!(": {b}");
+            }
+            let both = headroom_of(a).zip(headroom_of(b)).filter(|_| a != b);
+            part.answer.splice(1..1, both.and_then(|pair| headroom::compared(pair.into())));
+            parts.push(part);
+        }
         parts.extend(self.subjects.iter().enumerate().map(|(index, subject)| {
             Part {
                 heading: subject.title(),

@@ -8,6 +8,9 @@ use serde_json::{Value, json};
 use super::{causes, rounded, show};
 use crate::render::table::Table;
 
+/// The largest quota that etcd's documentation suggests.
+const QUOTA_ADVISED_MAX: u64 = 8_000_000_000;
+
 fn megabytes(bytes: u64) -> u64 {
     bytes >> 20
 }
@@ -43,12 +46,22 @@ pub(super) fn sentences(headroom: &Headroom) -> Vec<String> {
     }];
     match (&normal.found, headroom.size) {
         (Ok(Saturation::Above(_)), Some(size)) => sentences.push(format!(
-            "The limit is the database, which has about {}MB now and a quota of {}MB. The most useful \
-             change is a larger `quota-backend-bytes`.",
+            "The limit is the database, which has about {}MB now and a quota of {}MB. More nodes need {}.",
             megabytes(size.database_bytes),
-            megabytes(size.quota_bytes)
+            megabytes(size.quota_bytes),
+            match size.quota_bytes {
+                ..QUOTA_ADVISED_MAX => "a larger `quota-backend-bytes`",
+                _ => "less data, because etcd advises against a larger quota",
+            }
         )),
         _ => sentences.extend(cause(normal).map(|it| format!("At that limit: {it}"))),
+    }
+    if let Some(size) = headroom.size.filter(|_| headroom.factor(normal) > Some(2.0)) {
+        sentences.push(format!(
+            "That many nodes were tried only as requests. Backups, defragmentations and restarts were tried \
+             with today's {}MB, and will take longer.",
+            megabytes(size.database_bytes)
+        ));
     }
     for row in
         others.iter().filter(|row| row.found.is_err() || row.sustained() < normal.sustained())
@@ -68,6 +81,15 @@ pub(super) fn sentences(headroom: &Headroom) -> Vec<String> {
     sentences
 }
 
+/// Compares the headroom of two healthy clusters, if both have some.
+pub(super) fn compared(pair: [&Headroom; 2]) -> Option<String> {
+    let [a, b] = pair.map(|it| match nodes(it, &it.rows[0]) {
+        Some(nodes) => Some(format!("{nodes} nodes")),
+        None => Some(show(Unit::Rate, it.rows[0].sustained()? as f64)),
+    });
+    Some(format!("A carries about {}, and B about {}.", a?, b?))
+}
+
 /// What the search has left out.
 pub fn note(headroom: &Headroom) -> String {
     let zone = headroom.leader_zone.iter().map(|zone| format!(" The leader was in zone {zone}."));
@@ -81,8 +103,13 @@ pub fn note(headroom: &Headroom) -> String {
 
 /// A table with a row for each condition.
 pub(super) fn table(headroom: Option<&Headroom>) -> Table {
-    let mut table =
-        Table::new(["headroom"]).numbers(["factor", "holds at", "p99", "breaks at", "p99"]);
+    let mut table = Table::new(["headroom"]).numbers([
+        "factor",
+        "holds at",
+        "with p99",
+        "breaks at",
+        "with p99",
+    ]);
     let Some(headroom) = headroom else { return table };
     let or_dash = |unit, value: Option<f64>| value.map_or("-".to_owned(), |it| show(unit, it));
     for row in &headroom.rows {

@@ -66,7 +66,7 @@ impl<'a> Layout<'a> {
         blocks.join("\n")
     }
 
-    /// Renders the HTML report, with `plots` between the caveats and the tables.
+    /// Renders the HTML report, with `plots` after the tables.
     pub fn html(&self, command_line: &str, plots: &Html) -> String {
         let body = html! {
             header { h1 { "Benchmark" } (command(command_line)) }
@@ -77,10 +77,10 @@ impl<'a> Layout<'a> {
                     @for sentence in &answer[1..] { p.explanation { (prose(sentence)) } }
                 } }
                 (titled_list(TRUST, &self.notes))
-                (plots)
                 @for Part { heading, tables, .. } in self.with_tables() {
                     section.summary { h2 { (heading) } @for table in tables { (table) } }
                 }
+                (plots)
                 (crate::render::tally::tally_section(self.tally, &[]))
             }
             (script(&[COPY]))

@@ -124,7 +124,9 @@ pub(super) struct Cluster {
     pub is_spread: bool,
     /// Whether the zones differ in size or distance, so that the leader's zone affects the figures.
     pub is_unequal: bool,
-    /// The first lines of a scenario, which declare the members.
+    /// The comments with which a scenario must begin, because they select its world.
+    pub header: Vec<String>,
+    /// The lines that declare the members.
     declaration: Vec<String>,
     /// The user's flags, each preceded by a space.
     flags: String,
@@ -142,6 +144,9 @@ impl Cluster {
     /// or the speed of the processor has not been fitted.
     pub fn of(options: &ClusterOptions) -> Result<Cluster, Usage> {
         let zones = zones(options)?;
+        if let Some(deployed) = options.deployed.as_ref().filter(|_| !options.flags.is_empty()) {
+            deployed.require_flags("--flag")?;
+        }
         // The places are the zones with the clients added. Links are made between places.
         let places = with_clients(&zones, options.client_zone.as_ref());
         let members = Vec::from_iter(zones.iter().flat_map(|zone| &zone.hosts).map(String::as_str));
@@ -176,6 +181,7 @@ impl Cluster {
             zones,
             is_spread,
             is_unequal: is_spread && !is_symmetric,
+            header: options.deployed.as_ref().map(|it| it.header.clone()).unwrap_or_default(),
             declaration,
             flags: flags.collect(),
             is_deployed: options.deployed.is_some(),
@@ -215,7 +221,7 @@ fn declaration(
     members: &[&str],
     places: &[Zone],
 ) -> Result<Vec<String>, Usage> {
-    let mut lines = options.deployed.as_ref().map(|it| it.header.clone()).unwrap_or_default();
+    let mut lines = Vec::new();
     if let Some(cpu) = &options.cpu {
         lines.push(CpuCosts::statement(cpu.percent()?));
     }
@@ -255,7 +261,10 @@ fn zones(options: &ClusterOptions) -> Result<Vec<Zone>, Usage> {
     let names = deployed.unwrap_or(&plain);
     if names.len() != total {
         let has = counted(names.len(), "members");
-        return Err(Usage(format!("the files have {has}, but the options describe {total}")));
+        return Err(Usage(format!(
+            "the files have {has}, but the options describe {total}. To compare sizes, leave out the \
+             files, and give their settings with --flag"
+        )));
     }
     let mut names = names.iter().cloned();
     let mut zones = Vec::<Zone>::new();

@@ -1,5 +1,7 @@
 //! Takes the members and the flags of a benchmark from deployment files.
 
+use detsim_settings::Timing;
+
 use crate::engine::Usage;
 use crate::engine::library::cluster;
 
@@ -13,6 +15,10 @@ pub struct Deployed {
     pub(super) header: Vec<String>,
     pub(super) declarations: Vec<String>,
     pub(super) start: Vec<String>,
+    /// The first member's heartbeat interval and election timeout.
+    pub(super) timing: Timing,
+    /// Whether a member has a configuration file, with which etcd ignores all flags.
+    has_file: bool,
 }
 
 impl Deployed {
@@ -32,6 +38,15 @@ impl Deployed {
             header: cluster::header_with_caveats(&deployment),
             declarations: cluster::declarations(&deployment),
             start: deployment.first_start(deployment.patience()),
+            timing: deployment.members[0].config().timing,
+            has_file: deployment.members.iter().any(|member| member.file_path().is_some()),
         }))
+    }
+
+    /// Fails if the members would ignore the flags that an `option` of the benchmark gives them.
+    pub(super) fn require_flags(&self, option: &str) -> Result<(), Usage> {
+        let why =
+            "etcd ignores flags beside a configuration file; change a copy of that file instead";
+        if self.has_file { Err(Usage(format!("{option}: {why}"))) } else { Ok(()) }
     }
 }

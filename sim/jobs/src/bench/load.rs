@@ -467,7 +467,8 @@ impl Setup {
         let name = name + &String::from_iter(files);
         let (before, during) = condition.statements(cluster.size());
         let placed = |zone: Option<&Zone>| {
-            let mut lines = Vec::from_iter(load.options());
+            let mut lines = cluster.header.clone();
+            lines.extend(load.options());
             lines.extend(cluster.statements(""));
             lines.extend(zone.map(|zone| {
                 format!("move-leader {0}; expect any\nexpect leader in {0}", zone.hosts[0])

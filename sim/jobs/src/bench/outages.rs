@@ -17,6 +17,7 @@ use detsim_outcomes::tally::Tally;
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::measured::bench::csv;
 use detsim_reports::measured::sizing::{self, Report};
+use detsim_reports::summary;
 
 use super::cluster::{Cluster, ClusterOptions};
 use super::load::Load;
@@ -30,8 +31,6 @@ const BATCH: u64 = 10;
 /// Real servers are observed for no longer than this, unless the user asks for it.
 const OBSERVED_WITH_SERVERS: Duration = Duration::from_secs(600);
 
-/// etcd's default for `--election-timeout`.
-const ETCD_ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 /// The number of clients that watch keys, unless the load says otherwise.
 const WATCHERS: u64 = 10;
 
@@ -42,10 +41,10 @@ pub struct OutageOptions {
     pub load: Load,
     /// The cluster.
     pub cluster: ClusterOptions,
-    /// The election timeouts to compare. If there is none, etcd's default is measured.
+    /// The election timeouts to compare. If there is none, the cluster's own is measured.
     pub election_timeouts: Vec<Duration>,
     /// The heartbeat intervals to compare. If there is none, each is a tenth of its election
-    /// timeout.
+    /// timeout, unless that is the cluster's own.
     pub heartbeat_intervals: Vec<Duration>,
     /// A setting is recommended only if it is shown to have less than one spurious election in this
     /// time. `None` means an hour if there are several settings. A single setting then gets no
@@ -120,14 +119,37 @@ impl<'a> Plan<'a> {
         faults
     }
 
+    /// The setting that the cluster's files, its flags or etcd's defaults give it.
+    fn own_setting(&self) -> Result<Setting, Usage> {
+        let lines = self.cluster.statements("").join("\n");
+        let timing = match &self.options.cluster.deployed {
+            Some(deployed) if self.options.cluster.flags.is_empty() => deployed.timing,
+            _ => {
+                inputs::config(&Loaded::composed("size", &lines, self.context.registry)?.script)
+                    .timing
+            }
+        };
+        let [election, heartbeat] =
+            [timing.election_ms, timing.heartbeat_ms].map(Duration::from_millis);
+        Ok(Setting { election, heartbeat })
+    }
+
+    /// Whether the options replace that setting.
+    fn sets_timing(&self) -> bool {
+        !self.options.election_timeouts.is_empty() || !self.options.heartbeat_intervals.is_empty()
+    }
+
     /// All combinations of election timeout and heartbeat interval that etcd accepts.
     fn settings(&self) -> Result<Vec<Setting>, Usage> {
         let OutageOptions { election_timeouts, heartbeat_intervals, .. } = self.options;
-        let elections = if election_timeouts.is_empty() {
-            &[ETCD_ELECTION_TIMEOUT][..]
-        } else {
-            election_timeouts
-        };
+        let own = self.own_setting()?;
+        if !self.sets_timing() {
+            return Ok(vec![own]);
+        } else if let Some(deployed) = &self.options.cluster.deployed {
+            deployed.require_flags("--election-timeout")?;
+        }
+        let elections =
+            if election_timeouts.is_empty() { &[own.election][..] } else { election_timeouts };
         let mut settings = Vec::new();
         for &election in elections {
             let usual = [(election / 10).max(Duration::from_millis(1))];
@@ -157,9 +179,10 @@ impl<'a> Plan<'a> {
         let offset = heartbeat * percent / 100;
         // A client that failed over would hide which member has stalled, and one that gave up would
         // hide how slow the cluster is.
-        let mut lines = vec!["option no-failover client-timeout=1m".to_owned()];
+        let mut lines = self.cluster.header.clone();
+        lines.push("option no-failover client-timeout=1m".to_owned());
         lines.extend(self.load.options());
-        lines.extend(self.cluster.statements(&flags));
+        lines.extend(self.cluster.statements(if self.sets_timing() { &flags } else { "" }));
         lines.extend(self.load.workloads(WATCHERS));
         lines.push("warm-up 2s".to_owned());
         let mut after = FAULT_FREE;
@@ -282,6 +305,7 @@ impl Experiment<'_> {
         report.subjects[0].notes.extend(notes);
         note_interrupt(&mut report.subjects);
         let tally = Tally::of(&summaries);
+        let failures = summary::failures(&summaries, &engine::shown(campaign.directory.path()));
         for subject in report.subjects.iter().filter(|subject| subject.unsustained_rate().is_some())
         {
             let why = "The cluster does not keep up with the load.".to_owned();
@@ -290,7 +314,7 @@ impl Experiment<'_> {
         let report = Report { outages: report, tally };
         let html_report = report.html(&plan.context.command_line.to_string());
         let rendered = Rendered {
-            text: report.text(),
+            text: report.text() + if failures.is_empty() { "" } else { "\n" } + &failures,
             json: report.json(),
             csv: csv(&report.outages.subjects),
         };
@@ -310,7 +334,9 @@ pub fn outages(context: &Context, options: &OutageOptions) -> Result<Measured<Re
     }
     let plan = Plan::of(context, options)?;
     let settings = plan.settings()?;
-    let choice = Choice::new(context)?;
+    // The notes on the inputs need a script without the defaults that detsim adds.
+    let given = plan.scenario(settings[0], None, 0)?;
+    let choice = context.choose(&given)?;
     let has_servers = !choice.servers().is_empty();
     let seeds = options.seeds.unwrap_or(Seeds::up_to(if has_servers { 6 } else { 50 }));
     let (faults, scripts): (Vec<Fault>, Vec<_>) = plan.faults().into_iter().unzip();
@@ -328,8 +354,6 @@ pub fn outages(context: &Context, options: &OutageOptions) -> Result<Measured<Re
     let subjects = Vec::from_iter(
         settings.iter().map(|setting| subject("size", &sizing::describe(*setting), &choice)),
     );
-    // The notes on the inputs need a script without the defaults that detsim adds.
-    let given = plan.scenario(settings[0], None, 0)?.script;
     let report = Outages { settings, subjects, faults, tolerated };
     let mut experiment =
         Experiment { plan, choice, campaign, scripts, report, summaries: Vec::new() };
@@ -339,7 +363,7 @@ pub fn outages(context: &Context, options: &OutageOptions) -> Result<Measured<Re
     if let Some(time) = options.observe.or(usual) {
         experiment.observe(seeds, time);
     }
-    Ok(experiment.finish(&given))
+    Ok(experiment.finish(&given.script))
 }
 
 #[cfg(test)]

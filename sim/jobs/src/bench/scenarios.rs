@@ -35,6 +35,7 @@ use super::{
     COMPARISON_SEEDS, Measured, Rendered, conclude, cost, headroom, inputs, note_interrupt, open,
     subject, usual_error, variant,
 };
+use crate::engine::workers::lock;
 
 /// A run with more operations gets no HTML report, because a browser could not display it.
 const REPORT_OPERATIONS_MAX: u64 = 50_000;
@@ -444,6 +445,18 @@ struct Outcomes {
     unconfirmed: Vec<RunSummary>,
 }
 
+/// Refuses a variant whose cluster has served nothing, since it has no figures to compare.
+fn require_service(subject: &Subject, runs: &[RunSummary]) -> Result<(), Usage> {
+    let is_idle = subject.requests_of("all").is_none_or(|requests| requests.served == 0);
+    match runs.first() {
+        Some(run) if is_idle && !subject.variant.is_empty() && !interrupt::is_requested() => {
+            let (variant, why) = (&subject.variant, &run.explanation);
+            Err(Usage(format!("--variant `{variant}`: the cluster has served no request. {why}")))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Runs each case with each seed, and adds the figures to its subject.
 fn measure(
     context: &Context,
@@ -459,6 +472,8 @@ fn measure(
     let mut unconfirmed_cases = Vec::new();
     let mut summaries = vec![Vec::new(); cases.len()];
     let series = Vec::from_iter((0..cases.len()).map(|case| Series { case, seeds }));
+    // The workers drop what a signal has interrupted, but a search has results by then.
+    let interrupted = std::sync::Mutex::new(Vec::new());
     let work = |&index: &usize, seed| {
         let placement = cases[index].placement_of(seed);
         let Case { placed, choice, .. } = &cases[index];
@@ -466,6 +481,18 @@ fn measure(
         let case = engine::Case { scenario, seed, choice };
         let record = case.run();
         let done = Done::of(context, &case, zone.clone(), &record);
+        if let Some(search) = done
+            .unconfirmed
+            .as_ref()
+            .filter(|_| interrupt::is_requested() && record.verdict.is_green())
+        {
+            lock(&interrupted).push((
+                index,
+                done.run.clone(),
+                done.requests.clone(),
+                search.why.clone(),
+            ));
+        }
         let replay =
             context.replay_command(&engine::Case { scenario: &files[index][placement], ..case });
         let keep = keep(&record, stem, seed == seeds.first);
@@ -486,21 +513,17 @@ fn measure(
         summaries[index].push(summary);
         verdict
     });
+    for (index, run, requests, why) in lock(&interrupted).drain(..) {
+        subjects[index].add(run, &requests);
+        subjects[index].problem.get_or_insert(why);
+    }
     for ((case, runs), subject) in cases.iter().zip(&mut summaries).zip(subjects) {
-        let is_idle = subject.requests_of("all").is_none_or(|requests| requests.served == 0);
-        if let Some(run) = runs.first().filter(|_| is_idle && !subject.variant.is_empty())
-            && !interrupt::is_requested()
-        {
-            let (variant, why) = (&subject.variant, &run.explanation);
-            return Err(Usage(format!(
-                "--variant `{variant}`: the cluster has served no request. {why}"
-            )));
-        }
+        require_service(subject, runs)?;
         campaign.fold(runs, |run| case.choice.test(&run.scenario));
         let zones = case.placed.len();
         if (1..zones).contains(&runs.len()) {
             subject.note(format!(
-                "The leader's zone matters here. Use {zones} seeds to try each zone, or choose \
+                "The leader's zone may matter here. Use {zones} seeds to try each zone, or choose \
                  one with --leader."
             ));
         }

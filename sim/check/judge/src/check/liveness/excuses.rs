@@ -84,7 +84,13 @@ fn is_overdue(health: &Health<'_>, obligation: &Obligation<'_>) -> bool {
     health.recovery_periods.iter().any(|period| {
         // The time counts from the later of the healing and the beginning of the wait. A short
         // deadline for recovery must not demand more than is demanded of a healthy member.
-        let within = health.history.recovery_within(period.until).max(allowed) + grace;
+        // A proposal to a leader that is gone ends only by a timeout, which grows with the election's.
+        let lost = if operation.call.is_proposal() {
+            health.bounds.lost_proposal()
+        } else {
+            Duration::ZERO
+        };
+        let within = health.history.recovery_within(period.until).max(allowed + lost) + grace;
         let due = from.max(period.healed).after(within);
         period.survivors.contains(&operation.member) && due < until.min(period.until)
     })

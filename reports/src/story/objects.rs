@@ -1,7 +1,7 @@
 //! Tells what became of a Kubernetes object that a finding is about: how its fields differ from those
 //! without faults, who has written it, and under which fault.
 
-use detsim_record::kubernetes::{Difference, Fields, Object, Version, Write};
+use detsim_record::kubernetes::{Difference, Fields, Flaw, Object, Version, Write};
 use detsim_record::words::{self, cut, seconds};
 use detsim_record::{RunRecord, Time};
 use maud::{Html, html};
@@ -34,13 +34,25 @@ fn diff(differences: &[Difference], room: Room) -> Table {
     let mut table = Table::new(["object", "field", "without faults", "in this run"]);
     let shown =
         |value: &Option<String>| cut(value.as_deref().unwrap_or("(none)"), 2 * room.value_chars);
-    let fields =
-        differences.iter().flat_map(|it| it.fields.iter().map(|field| (&it.object, field)));
-    for (object, field) in fields.clone().take(room.rows / 3) {
-        table.row(cells![&**object, &*field.path, shown(&field.expected), shown(&field.found)]);
+    let mut rows = Vec::new();
+    for Difference { object, flaw, fields, .. } in differences {
+        match flaw {
+            Flaw::Missing => rows.push(cells![&**object, "", "exists", "(none)"]),
+            Flaw::Duplicate | Flaw::Orphan => rows.push(cells![&**object, "", "(none)", "exists"]),
+            Flaw::Finalizer | Flaw::Deleted | Flaw::Replaced | Flaw::Outdated => {}
+        }
+        rows.extend(
+            fields
+                .iter()
+                .map(|it| cells![&**object, &*it.path, shown(&it.expected), shown(&it.found)]),
+        );
     }
-    if let Some(rest @ 1..) = fields.count().checked_sub(room.rows / 3) {
-        table.note(format!("and {}", words::counted(rest, "more fields")));
+    let rest = rows.split_off(rows.len().min(room.rows / 3));
+    for row in rows {
+        table.row(row);
+    }
+    if !rest.is_empty() {
+        table.note(format!("and {}", words::counted(rest.len(), "more differences")));
     }
     table
 }
@@ -189,7 +201,7 @@ pub fn sections(run: &RunRecord, story: &Story) -> Html {
     );
     html! {
         div.objects {
-            (diff(all, PAGE).section("Fields that differ", "The objects after this run, beside those after two runs without faults."))
+            (diff(all, PAGE).section("What differs", "The objects after this run, beside those after two runs without faults."))
             (writes(run, story, object, PAGE).section(&format!("The writes to {object}"), &rows))
         }
     }

@@ -71,6 +71,16 @@ impl Apps {
         let mut text = format!("profile{}", if self.restore { " restore" } else { "" });
         let nemeses =
             self.without.iter().filter(|it| self.kubernetes.is_none() || !kubernetes::is_own(it));
+        let known =
+            Vec::from_iter(registry.vocabulary().nemeses.iter().map(|nemesis| nemesis.name));
+        if let Some(word) = nemeses.clone().find(|word| !known.contains(&word.as_str())) {
+            let own =
+                if self.kubernetes.is_some() { "built-in, a kind such as Job, or " } else { "" };
+            return Err(Usage(format!(
+                "--without: expected {own}one of {}; found `{word}`",
+                known.join(", ")
+            )));
+        }
         text.extend(nemeses.map(|nemesis| format!(" without={}", quoted_if_needed(nemesis))));
         text += &match &self.kubernetes {
             Some(directory) => kubernetes::cluster(self, directory),

@@ -296,8 +296,11 @@ impl History {
 
     /// Whether the application on this host finished by itself at this time, which is not a fault.
     pub fn is_app_done(&self, host: MemberIndex, at: Time) -> bool {
-        let is_success = |exit: &ProcessExit| (exit.member, exit.at, exit.code) == (host, at, 0);
-        self.app_on(host).is_some() && self.own_exits().any(is_success)
+        // The first kubectl fails, because it creates the kinds of its own objects.
+        let is_done =
+            |app: &App, exit: &ProcessExit| exit.code == 0 || (app.is_helper && exit.expected);
+        let mut exits = self.own_exits().filter(|exit| (exit.member, exit.at) == (host, at));
+        self.app_on(host).is_some_and(|app| exits.any(|exit| is_done(app, exit)))
     }
 
     /// An application's name.

@@ -156,7 +156,9 @@ fn deviation(runner: &Runner<'_>, found: &[Difference]) -> Deviation {
         .find_map(by_controller);
     let own = own.filter(|_| *flaw == Flaw::Duplicate);
     let last = own.or_else(|| changes.find_map(by_controller));
-    let disturbed = runner.history.facts().disturbances().filter(|_| own.is_none()).max();
+    let resumed = Some(resumed_by(runner)).filter(|at| *at > Time::ZERO);
+    let disturbed =
+        runner.history.facts().disturbances().chain(resumed).filter(|_| own.is_none()).max();
     let at = disturbed.max(last.map(|(at, _)| at)).map_or(runner.world.now(), |at| at.after(POLL));
     let kind = object.split(' ').next().unwrap_or_default();
     Deviation {

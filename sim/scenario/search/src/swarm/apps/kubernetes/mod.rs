@@ -39,6 +39,8 @@ pub struct Controller {
     points: Vec<Point>,
     /// Whether it made workloads that got no pods, because the built-in controllers do not run.
     lacks_pods: bool,
+    /// What the user leaves out of the comparison, although no object has that kind.
+    unknown: Vec<String>,
 }
 
 /// The names of the applications whose settings have this switch.
@@ -124,6 +126,16 @@ impl AppSwarm<'_> {
         let has_kind = |kinds: &[&str]| stored.iter().any(|object| kinds.contains(&object.kind()));
         controller.lacks_pods =
             has_kind(&["Deployment", "StatefulSet", "Job"]) && !has_kind(&["Pod"]);
+        let written = record.history.api_writes().into_iter().filter_map(|write| write.version);
+        let kinds =
+            std::collections::BTreeSet::from_iter(written.map(|it| it.object().kind().to_owned()));
+        for app in &given.apps {
+            let Statement::App { settings, .. } = app else { continue };
+            let ignored = settings.text("ignore").unwrap_or_default().split_terminator(',');
+            let unknown =
+                ignored.filter(|it| it.split('.').next().is_some_and(|kind| !kinds.contains(kind)));
+            controller.unknown.extend(unknown.map(str::to_owned));
+        }
         Baseline { controller: Some(controller), ..Baseline::default() }
     }
 
@@ -235,6 +247,9 @@ impl fmt::Display for Controller {
         match self.lease {
             Some(lease) => write!(out, "\n  The leader has a Lease of {}.", show_duration(lease))?,
             None => write!(out, "\n  The copies elect no leader.")?,
+        }
+        for name in &self.unknown {
+            write!(out, " `{name}` is left out of the comparison, but no object has that kind.")?;
         }
         if self.lacks_pods {
             write!(out, " Workloads get no pods, because the built-in controllers do not run.")?;

@@ -11,13 +11,13 @@ fn bench(workdir: &Workdir, options: &str) -> Measured {
 }
 
 #[test]
-fn the_answer_comes_before_the_plots_and_those_before_the_tables() {
+fn the_answer_comes_before_the_tables_and_those_before_the_plots() {
     let workdir = Workdir::new("answer-first");
     let printed = bench(&workdir, "--sync 5ms --load 200/s --out report").printed;
     let sentences = ["The load holds", "at the median", "The bottleneck", "Assumed: "];
     for (report, rest) in [
         (printed, &["median of 1 run"][..]),
-        (workdir.read("report/index.html"), &["<svg", "<table"]),
+        (workdir.read("report/index.html"), &["<table", "<svg"]),
     ] {
         let positions = Vec::from_iter(sentences.iter().chain(rest).map(|it| report.find(it)));
         assert!(positions[0].is_some() && positions.is_sorted(), "{positions:?} in {report}");

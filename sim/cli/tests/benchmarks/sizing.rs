@@ -130,7 +130,7 @@ fn outages_are_those_of_the_clusters_own_election_timeout() {
     let workdir = Workdir::new("own-timeout");
     let options = "--flag election-timeout=2500 --load 20/s,watchers=0 --restart 1s --seeds 1..1";
     Measured::of(&workdir, &format!("bench --outages {options}"), "")
-        .says(0, "election timeout 2.5s, heartbeats every 100ms")
+        .says(0, "election timeout 2500ms, heartbeats every 100ms")
         .has("write outage after the leader is killed", 2.4e9..11e9);
 }
 
@@ -139,7 +139,7 @@ fn an_interrupted_search_reports_its_bounds() {
     use std::io::{BufRead, BufReader};
     let workdir = Workdir::new("interrupted-search");
     let line =
-        "bench --members 1 --disk bandwidth=4MB --load 20/s..9000/s,reads=0%,size=8KB --time 20s";
+        "bench --members 1 --disk bandwidth=1MB --load 20/s..400/s,reads=0%,size=8KB --time 60s";
     let mut child = workdir.detsim(&Vec::from_iter(line.split(' '))).spawn().unwrap();
     let mut notes = BufReader::new(child.stderr.take().unwrap()).lines();
     let bounds = notes.find(|line| line.as_ref().unwrap().starts_with("The cluster saturates"));

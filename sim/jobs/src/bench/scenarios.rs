@@ -480,18 +480,13 @@ fn measure(
         let Placed { scenario, stem, zone } = &placed[placement];
         let case = engine::Case { scenario, seed, choice };
         let record = case.run();
+        let has_run_whole = !interrupt::is_requested();
         let done = Done::of(context, &case, zone.clone(), &record);
-        if let Some(search) = done
-            .unconfirmed
-            .as_ref()
-            .filter(|_| interrupt::is_requested() && record.verdict.is_green())
+        if let Some(Unconfirmed { why, .. }) = &done.unconfirmed
+            && has_run_whole
+            && interrupt::is_requested()
         {
-            lock(&interrupted).push((
-                index,
-                done.run.clone(),
-                done.requests.clone(),
-                search.why.clone(),
-            ));
+            lock(&interrupted).push((index, done.run.clone(), done.requests.clone(), why.clone()));
         }
         let replay =
             context.replay_command(&engine::Case { scenario: &files[index][placement], ..case });

@@ -150,8 +150,8 @@ fn reason(history: &History, failure: &Failure<'_>) -> Option<String> {
         Some(output) => format!(". The last output of {name}: {output}"),
     };
     Some(format!(
-        "for {name} (line {}), the sandbox {}. Then {what}{last_words}",
-        app.line,
+        "for {}, the sandbox {}. Then {what}{last_words}",
+        history.app_and_line(app),
         describe(&refusals)
     ))
 }

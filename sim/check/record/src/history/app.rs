@@ -308,6 +308,14 @@ impl History {
         app.host.map_or("the application", |host| &self.members[host].0)
     }
 
+    /// An application's name, and the line that declares it. A derived scenario has no lines.
+    pub fn app_and_line(&self, app: &App) -> String {
+        match (self.app_name(app), app.line) {
+            (name, 0) => name.to_owned(),
+            (name, line) => format!("{name} (line {line})"),
+        }
+    }
+
     /// A client's number, after the name of the application that it stands for: `a1/3`.
     pub fn client_name(&self, client: ClientId) -> String {
         let Some(app) = self.app_of(client) else { return client.0.to_string() };

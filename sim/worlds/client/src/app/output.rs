@@ -251,7 +251,10 @@ fn fatal_error<'a>(lines: &[&'a str]) -> Option<&'a str> {
     let is_node = lines.last().is_some_and(|line| line.starts_with("Node.js v"));
     let of_node =
         lines.iter().rfind(|line| is_node && !line.starts_with(' ') && line.contains("Error"));
-    of_go.or(of_rust).or(of_java).or(of_node).copied()
+    // After a bad flag, Go prints the error and then a list of all flags.
+    let is_usage = lines.last().is_some_and(|line| line.starts_with(' '));
+    let of_flags = lines.windows(2).rfind(|pair| is_usage && pair[1].starts_with("Usage of "));
+    of_go.or(of_rust).or(of_java).or(of_node).or(of_flags.map(|pair| &pair[0])).copied()
 }
 
 #[cfg(test)]
@@ -272,6 +275,7 @@ mod tests {
         for (error, rest) in [
             ("Exception in thread \"main\" java.io.IOException: no", "\tat A.main(A.java:3)\n"),
             ("Error: no", "    at newError (a.js:1:7) {\n  errno: -1\n}\n\nNode.js v20.20.2\n"),
+            ("flag provided but not defined: -x", "Usage of a:\n  -y string\n    \tA path\n"),
         ] {
             let mut output = Output::default();
             output.write(Stream::Error, format!("working\n{error}\n{rest}").as_bytes(), NOW);

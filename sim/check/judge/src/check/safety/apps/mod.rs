@@ -55,7 +55,7 @@ fn check_panics(history: &History, report: &mut Report) {
     for app in history.apps.iter().filter(|app| Some(app.host) != api_server) {
         report.count(&[Rule::AppPanic], 1);
         if let Some((at, message)) = &app.panic {
-            let text = format!("{} (line {}) reports: {message}", history.app_name(app), app.line);
+            let text = format!("{} reports: {message}", history.app_and_line(app));
             report.find(Rule::AppPanic, evidence(&[app], *at), text);
         }
     }
@@ -72,7 +72,7 @@ fn check_exits(history: &History, report: &mut Report) {
         let when = if exit.requested { " after SIGTERM" } else { "" };
         let how = format!("exits with code {}{when}", exit.code);
         if exit.code != 0 && !exit.expected {
-            let text = format!("{} (line {}) {how}: {last}", history.app_name(app), app.line);
+            let text = format!("{} {how}: {last}", history.app_and_line(app));
             report.find(Rule::AppExit, evidence(&[app], exit.at), text);
         } else if exit.requested {
             remarks.insert(Remark::AppStopped { code: exit.code });

@@ -68,7 +68,8 @@ fn a_deposed_controller_must_stop_writing_within_the_duration_of_its_lease() {
         let mut history = History { members, apps: apps.collect(), ..History::default() };
         history.apps[0].claims = claims.map(request).to_vec();
         let lease = r#"{"kind":"Lease","metadata":{"uid":"1"},"spec":{"leaseDurationSeconds":15}}"#;
-        let kvs = vec![KeyValue { value: Blob::text(lease), ..KeyValue::default() }];
+        let key = Blob::text("/registry/leases/default/l");
+        let kvs = vec![KeyValue { key, value: Blob::text(lease), ..KeyValue::default() }];
         let range = Call::Range(Range { key: Blob::text(REGISTRY), ..Range::default() });
         let read = history.invoke(ClientId(0), MemberIndex(0), range, Time::ZERO);
         let body = Body::Range(RangeReply { kvs, ..RangeReply::default() });

@@ -58,6 +58,10 @@ fn holds_data(kind: &str, path: &str) -> bool {
     path == UID || (kind == "Secret" && is_within(path, "data"))
 }
 
+fn is_false_condition(path: &str, value: &str) -> bool {
+    is_within(path, "status.conditions") && value == r#""False""#
+}
+
 fn fields(scope: &Scope, object: &Object) -> Fields {
     let mut fields = scope.fields(object);
     if HOLD_DATA.contains(&object.kind()) {
@@ -296,6 +300,10 @@ impl Entry {
         for (path, want) in wanted {
             let found = own.remove(path);
             let expected = match want {
+                // Many controllers add a condition only once it has been true.
+                Wanted::Value(value) if found.is_none() && is_false_condition(path, value) => {
+                    continue;
+                }
                 Wanted::Value(value) => Some(value),
                 Wanted::Any => None,
                 Wanted::Unchanged => before.get(path),
@@ -417,6 +425,27 @@ mod tests {
         let unready =
             r#"Role r-c has "False" instead of "True" in status.conditions[Ready].status"#;
         assert_eq!(found(run("r-c", "3", "get", "False", "01")), unready);
+    }
+
+    #[test]
+    fn only_a_false_condition_may_be_absent() {
+        let scope = &Scope::default();
+        let set = |status: &str| {
+            let condition = format!(r#"{{"type":"Busy","status":"{status}"}}"#);
+            let conditions = if status.is_empty() { "" } else { &condition };
+            objects(
+                scope,
+                &[["Set", "s", "", &format!(r#","status":{{"conditions":[{conditions}]}}"#)]],
+            )
+        };
+        for (wanted, found, count) in [("False", "", 0), ("False", "True", 1), ("True", "", 1)] {
+            let expected = Expected::learn(scope, [&set(wanted), &set(wanted)], [&[], &[]]);
+            assert_eq!(
+                clauses(&expected, scope, &set(found), &[]).len(),
+                count,
+                "{wanted} {found}"
+            );
+        }
     }
 
     #[test]

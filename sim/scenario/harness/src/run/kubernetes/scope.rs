@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use detsim_language::Script;
-use detsim_language::ast::Statement;
+use detsim_language::ast::{Expect, Statement};
 use detsim_record::KeyValue;
 use detsim_record::kubernetes::{Fields, Object};
 
@@ -47,6 +47,8 @@ pub struct Scope {
     ignored: Vec<String>,
     /// Whether the built-in controllers run, and are not under test.
     pub has_built_in: bool,
+    /// Whether the run is compared with runs without faults, or is one of them.
+    pub has_reference: bool,
 }
 
 /// Whether a path is `prefix`, or leads into it.
@@ -68,6 +70,10 @@ impl Scope {
     pub fn of(script: &Script) -> Scope {
         let mut scope = Scope::default();
         for statement in script.statements() {
+            scope.has_reference |= matches!(
+                statement,
+                Statement::Expect(Expect::Reconciled) | Statement::StandIn { .. }
+            );
             if let Statement::App { settings, .. } = statement {
                 let ignored = settings.text("ignore").unwrap_or_default().split_terminator(',');
                 scope.ignored.extend(ignored.map(str::to_owned));

@@ -1,5 +1,5 @@
-//! Stands in for the kubelets, and for the garbage collector unless the real one runs. Both change the
-//! objects in etcd, where the API server's watches see it.
+//! Stands in for the kubelets, and for the garbage collector and the protection of volume claims unless
+//! the real ones run. They change the objects in etcd, where the API server's watches see it.
 
 use std::time::Duration;
 
@@ -35,11 +35,11 @@ pub fn tend(runner: &mut Runner<'_>) -> Result<bool, Stop> {
         state.lease = runner.history.election_lease().unwrap_or_default();
     }
     let garbage = if state.scope.has_built_in { Vec::new() } else { Object::garbage(&keys) };
+    // `expect objects` cannot tell a claim from its replacement, so there a deleted one stays.
+    let releases_claims = state.scope.has_reference && !state.scope.has_built_in;
     for key in &keys {
-        let change = match garbage.contains(&key) {
-            true => collect(key),
-            false => run_pod(key),
-        };
+        let change = if garbage.contains(&key) { collect(key) } else { run_pod(key) };
+        let change = change.or_else(|| releases_claims.then(|| release_claim(key, &keys))?);
         if let Some(change) = change {
             let unchanged = Compare::equal(key.key.clone(), Target::Mod(key.mod_revision));
             runner.query(via, Call::txn(vec![unchanged], vec![change], Vec::new()))?;
@@ -67,11 +67,35 @@ fn collect(key: &KeyValue) -> Option<TxnOp> {
     Some(put(key, &object.0))
 }
 
+/// The object under a key, if it is of that resource.
+fn read_of(resource: &str, key: &KeyValue) -> Option<Object> {
+    let rest = key.key.0.strip_prefix(REGISTRY.as_bytes())?.strip_prefix(resource.as_bytes())?;
+    rest.starts_with(b"/").then(|| Object::read(key))?
+}
+
+/// Removes Kubernetes' own finalizer from a volume claim that is being deleted, once no pod uses it.
+fn release_claim(key: &KeyValue, keys: &[KeyValue]) -> Option<TxnOp> {
+    let mut claim = read_of("persistentvolumeclaims", key).filter(Object::is_being_deleted)?;
+    let uses_it = |pod: Object| {
+        let mut volumes = pod.0["spec"]["volumes"].as_array().into_iter().flatten();
+        pod.metadata("namespace") == claim.metadata("namespace")
+            && volumes.any(|it| it["persistentVolumeClaim"]["claimName"] == *claim.metadata("name"))
+    };
+    if keys.iter().filter_map(|key| read_of("pods", key)).any(uses_it) {
+        return None;
+    }
+    let finalizers = claim.0["metadata"]["finalizers"].as_array_mut()?;
+    finalizers.remove(finalizers.iter().position(|it| it == "kubernetes.io/pvc-protection")?);
+    Some(match finalizers.is_empty() {
+        true => TxnOp::DeleteRange(DeleteRange::key(key.key.clone())),
+        false => put(key, &claim.0),
+    })
+}
+
 /// Makes a pending pod ready, or lets it succeed if it belongs to a Job. Removes a pod whose deletion
 /// waits for nothing else.
 fn run_pod(key: &KeyValue) -> Option<TxnOp> {
-    let mut pod =
-        Some(key).filter(|key| key.key.0.starts_with(b"/registry/pods/")).and_then(Object::read)?;
+    let mut pod = read_of("pods", key)?;
     if pod.is_being_deleted() {
         return pod
             .metadata("finalizers")
@@ -104,4 +128,40 @@ fn run_pod(key: &KeyValue) -> Option<TxnOp> {
         "containerStatuses": statuses("containers", runs),
     });
     Some(put(key, &pod.0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deleted_claim_goes_once_no_pod_and_no_other_finalizer_holds_it() {
+        let stored = |resource: &str, object: Value| KeyValue {
+            key: Blob::text(&format!("{REGISTRY}{resource}/n/x")),
+            value: Blob::text(&object.to_string()),
+            ..KeyValue::default()
+        };
+        let claim = |deleted: Option<&str>, finalizers: &[&str]| {
+            let metadata = json!({"name": "c", "namespace": "n", "uid": "1", "deletionTimestamp": deleted, "finalizers": finalizers});
+            stored(
+                "persistentvolumeclaims",
+                json!({"kind": "PersistentVolumeClaim", "metadata": metadata}),
+            )
+        };
+        let pod = |namespace: &str| {
+            let spec = json!({"volumes": [{"persistentVolumeClaim": {"claimName": "c"}}]});
+            let metadata = json!({"name": "p", "namespace": namespace, "uid": "2"});
+            [stored("pods", json!({"kind": "Pod", "metadata": metadata, "spec": spec}))]
+        };
+        let own = "kubernetes.io/pvc-protection";
+        let deleted = claim(Some("now"), &[own]);
+        assert!(matches!(release_claim(&deleted, &pod("other")), Some(TxnOp::DeleteRange(_))));
+        assert!(release_claim(&deleted, &pod("n")).is_none());
+        assert!(release_claim(&claim(None, &[own]), &[]).is_none());
+        assert!(release_claim(&claim(Some("now"), &["a/b"]), &[]).is_none());
+        assert!(matches!(
+            release_claim(&claim(Some("now"), &[own, "a/b"]), &[]),
+            Some(TxnOp::Put(_))
+        ));
+    }
 }

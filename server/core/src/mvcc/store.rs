@@ -214,7 +214,7 @@ impl Store {
         );
         self.history_digest.keep_newest(self.state.log.count_after(revision));
         self.state.compact_revision = revision;
-        self.state.log.begin_era();
+        self.state.log.begin_era(self.state.revision);
         self.compactions.push_back(compaction);
     }
 

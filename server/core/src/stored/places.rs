@@ -6,7 +6,7 @@
 //! A **view** (`mvcc::View`) shows the store as it was when the view was taken, so it must still be
 //! able to read the rows that a later compaction removes. The views that are taken between two
 //! compactions share an **era**. A row that is removed while earlier eras are in use is handed to
-//! those eras, and the database keeps the row's page until they end.
+//! those that can read it, and the database keeps the row's page until they end.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockWriteGuard, Weak};
@@ -66,6 +66,21 @@ pub struct Era {
     /// The locations of the database's rows.
     pub places: Places,
     removed: Mutex<Vec<Arc<Removed>>>,
+    /// The highest main revision that its views have, once it has ended.
+    end: Mutex<Option<u64>>,
+}
+
+impl Era {
+    /// Ends this era at the store's `revision`, and begins the next one.
+    pub fn next(&self, revision: u64) -> Arc<Era> {
+        let mut end = lock(&self.end);
+        *end = end.max(Some(revision));
+        self.places.begin_era()
+    }
+
+    fn may_read(&self, [revision, _]: RowId) -> bool {
+        lock(&self.end).is_none_or(|end| revision <= end)
+    }
 }
 
 impl Table {
@@ -155,8 +170,10 @@ impl Places {
     /// caller must not reuse the rows' pages.
     pub fn remove(&self, ids: &[RowId]) -> Weak<Removed> {
         // The newest era began with the compaction, so its views cannot read the removed rows.
-        let eras: Vec<_> =
+        let mut eras: Vec<_> =
             lock(&self.0.eras).iter().rev().skip(1).flat_map(Weak::upgrade).collect();
+        // Otherwise one stalled client would keep the pages of all later commits.
+        eras.retain(|era| ids.iter().any(|id| era.may_read(*id)));
         let mut table = self.table_mut();
         let mut kept = BTreeMap::new();
         if !eras.is_empty() {
@@ -173,9 +190,13 @@ impl Places {
         Arc::downgrade(&removed)
     }
 
-    /// Begins the era of a store that is loaded, or that schedules a compaction.
+    /// Begins the era of a store that is loaded.
     pub fn begin_era(&self) -> Arc<Era> {
-        let era = Arc::new(Era { places: self.clone(), removed: Mutex::default() });
+        let era = Arc::new(Era {
+            places: self.clone(),
+            removed: Mutex::default(),
+            end: Mutex::default(),
+        });
         let mut eras = lock(&self.0.eras);
         eras.retain(|era| era.strong_count() > 0);
         eras.push(Arc::downgrade(&era));

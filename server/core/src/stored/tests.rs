@@ -90,6 +90,15 @@ fn a_removed_row_stays_in_its_file_until_all_earlier_eras_end() {
 }
 
 #[test]
+fn an_earlier_era_keeps_only_the_commits_that_remove_its_own_rows() {
+    let row = row_at(0);
+    let earlier = row.places.begin_era();
+    let _current = earlier.next(ID[0]);
+    let kept = [&[][..], &[[ID[0] + 1, 0]], &[ID]].map(|ids| row.places.remove(ids).strong_count());
+    assert_eq!(kept, [0, 0, 1]);
+}
+
+#[test]
 fn offsets_match_an_ordered_map() {
     let mut random = ChaCha8Rng::seed_from_u64(1);
     let mut offsets = Offsets::default();

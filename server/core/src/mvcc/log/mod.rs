@@ -108,9 +108,9 @@ impl Log {
         self.era = Some(places.begin_era());
     }
 
-    /// Starts a new era, so that existing views can still read what the next compaction removes.
-    pub fn begin_era(&mut self) {
-        self.era = self.era.as_ref().map(|era| era.places.begin_era());
+    /// Starts a new era at `revision`, so that existing views can still read what the next compaction removes.
+    pub fn begin_era(&mut self, revision: i64) {
+        self.era = self.era.as_ref().map(|era| era.next(revision.cast_unsigned()));
     }
 
     /// How many changes were ever appended.

@@ -103,8 +103,11 @@ pub(super) fn check_named_leader(known: &Known<'_>, operation: &Operation, leade
 pub(super) fn check_moved_leader(known: &Known<'_>, operation: &Operation) -> Fit {
     let Call::MoveLeader { target } = operation.call else { return Ok(()) };
     let leaderships = &known.health.leaderships;
+    // A leader that is killed amid its first appends records nothing, but may have a follower.
+    let has_followed = known.raft_states(operation).iter().any(|it| it.leader == target);
     require!(
         leaderships.is_empty()
+            || has_followed
             || leaderships.iter().any(|it| it.identity == target && it.from <= operation.completed),
         "the transfer succeeded, but member {target:x} has not become the leader"
     );

@@ -24,6 +24,8 @@ pub(super) struct Inode {
     pub status: Status,
     pub is_local: bool,
     pub page_cache: Option<host::File>,
+    /// Whether the page cache is a copy of a file of the disk, which later writes update.
+    pub is_loaded: bool,
     /// The page cache of a large file, and its length, while its parts arrive. The program must
     /// not write the file meanwhile.
     pub loading: Option<(host::File, u64)>,
@@ -99,6 +101,7 @@ impl Inode {
         } else {
             cache.set_length(self.status.length);
             self.page_cache = Some(cache);
+            self.is_loaded = true;
             self.sites = loaded.sites;
         }
     }

@@ -162,8 +162,11 @@ impl Files {
     /// `None` if any other mapping of a file is private, is local or may have been stored to,
     /// because such memory cannot be copied like this.
     pub fn inodes_to_copy(&self, memory: &Memory) -> Option<BTreeSet<u64>> {
+        // A file that was mapped earlier still has its page cache, and may be mapped again.
+        let unmapped = self.inodes.iter().filter(|(_, it)| it.is_loaded && it.mappers.is_empty());
         memory
             .mapped_inodes()
+            .chain(unmapped.map(|(inode, _)| (*inode, true)))
             .map(|(inode, is_shared)| (is_shared && self.misses_stores(inode)).then_some(inode))
             .collect()
     }

@@ -27,7 +27,7 @@ use Exemption::{
 type Row = fn(&Health<'_>, &Obligation<'_>) -> Option<Waiver>;
 
 /// The report counts the exemption of the first row that applies.
-const EXCUSES: [Row; 22] = [
+const EXCUSES: [Row; 23] = [
     impairment,
     impaired_leader,
     impaired_answer,
@@ -44,6 +44,7 @@ const EXCUSES: [Row; 22] = [
     lost_change,
     aborted_transfer,
     overtaken_proposal,
+    full_pipeline,
     slow_hardware,
     full_database,
     stream_limit,
@@ -390,6 +391,31 @@ fn overtaken_proposal(health: &Health<'_>, obligation: &Obligation<'_>) -> Optio
         completed.min(invoked.after(bounds.round())),
     )?;
     (lateness(obligation) <= bounds.lost_proposal()).then_some(OvertakenProposal.since(installed))
+}
+
+/// Excuses a proposal that timed out, if it was part of a burst just after its member had started.
+/// Until the leader has dialed its stream again, a follower posts its messages, and drops those
+/// that its queue cannot take.
+fn full_pipeline(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
+    /// Twice etcd's `DialRetryFrequency`.
+    const REDIALED: Duration = Duration::from_millis(200);
+    /// Half of etcd's `pipelineBufSize`, because a follower acknowledges the entry of any member's
+    /// proposal, and then its commit.
+    const BURST: usize = 32;
+    let Operation { ref call, invoked, .. } = *obligation.operation;
+    let has_timed_out = obligation.operation.outcome.as_ref().is_some_and(is_timeout)
+        || has_given_up(health.history, obligation.operation);
+    if !call.is_proposal() || !has_timed_out {
+        return None;
+    }
+    let started = health.history.process_of(obligation.operation)?.started;
+    let is_in_burst = |other: &&Operation| {
+        (started..=invoked).contains(&other.invoked) && other.call.is_proposal()
+    };
+    let is_dropped = invoked <= started.after(REDIALED)
+        && lateness(obligation) <= health.bounds.lost_proposal()
+        && health.history.operations.iter().filter(is_in_burst).count() > BURST;
+    is_dropped.then_some(Starting.since(started))
 }
 
 /// Excuses a response that was late by no more than a slow `usual` link or disk takes to carry the

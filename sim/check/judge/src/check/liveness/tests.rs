@@ -74,6 +74,21 @@ fn a_snapshot_excuses_a_proposal_that_it_overtakes_within_a_round() {
 }
 
 #[test]
+fn a_burst_of_proposals_may_be_dropped_only_just_after_a_start() {
+    let burst = |script: &mut Script, at, count| {
+        script.history.processes.push(ServerProcess { started: us(30 * S), ..Default::default() });
+        for _ in 0..count {
+            let write = script.invoke(at, put("a", "1"));
+            script.answer(write, at + 1, 2, Body::Put { prev_kv: None });
+        }
+        let lost = script.invoke(at + 2, put("a", "2"));
+        script.end(lost, 37 * S, Outcome::Unknown("etcdserver: request timed out".to_owned()));
+    };
+    check(Exemption::Starting, 30 * S + S / 10, 31 * S, |script, at| burst(script, at, 32));
+    check(Exemption::Starting, 32, 8, |script, count| burst(script, 30 * S + S / 10, count));
+}
+
+#[test]
 fn two_batches_of_watchers_may_wait_for_twice_fourteen_rounds() {
     check(Exemption::WatcherLimit, 32 * S + S / 2, 33 * S, |script, at| {
         script.history.settings.watchers_per_sync = 1;

@@ -7,14 +7,15 @@
 //! - An operation that fits and writes nothing is placed at once.
 //! - A value is not overwritten while an unplaced operation must read it and none can write it
 //!   again.
+//! - Of equal operations that may come next, only the one that returns first is tried. Any order can
+//!   have them exchanged.
 //! - An operation of unknown outcome is placed only where its write is needed (`unknown`), and only
 //!   after the alternatives of the last few steps. Equivalent ones are interchangeable, and a state
 //!   already reached with fewer of them is not explored again with more.
 //!
 //! Sets of placed operations and states are identified by 128-bit hash sums.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::position::{Candidate, Position, Supply};
 use super::states::{CellEffect, Machine, Precondition, Step};
@@ -118,8 +119,9 @@ struct Choice {
     depth: usize,
     /// The index in `untried` at which this state's continuations begin.
     first_untried: usize,
-    /// If set, the only continuation: a sequence that ends with an operation of unknown outcome.
-    detour: Option<Vec<Candidate>>,
+    /// The continuations to try after those, from front to back. Each is a sequence that ends with
+    /// an operation of unknown outcome.
+    detours: VecDeque<Vec<Candidate>>,
 }
 
 /// How many optional operations of one class are placed.
@@ -134,7 +136,7 @@ struct Search<'a> {
     goal: Goal,
     at: Position<'a>,
     optional_index: OptionalIndex,
-    /// The states to backtrack to, as a stack in ascending order of depth.
+    /// The states to backtrack to, as a stack with at most one for each depth.
     choices: Vec<Choice>,
     /// The untried continuations of all choices, as a stack.
     untried: Vec<Candidate>,
@@ -194,8 +196,7 @@ impl<'a> Search<'a> {
                 return Found::Nothing(obstacle);
             }
             if self.untried.len() > first_untried {
-                let depth = self.at.path.len();
-                self.choices.push(Choice { depth, first_untried, detour: None });
+                self.choose_here(first_untried);
             }
             let Some(next) = self.backtrack() else {
                 if self.obstacle.is_none() {
@@ -217,25 +218,30 @@ impl<'a> Search<'a> {
         }
     }
 
+    /// Makes the current state a choice, unless it is one.
+    fn choose_here(&mut self, first_untried: usize) {
+        let depth = self.at.path.len();
+        if self.choices.last().is_none_or(|last| last.depth < depth) {
+            self.choices.push(Choice { depth, first_untried, detours: VecDeque::new() });
+        }
+    }
+
     /// Backtracks to the last choice and takes its next continuation.
     fn backtrack(&mut self) -> Option<Next> {
         let choice = self.choices.last_mut()?;
-        let Choice { depth, first_untried, .. } = *choice;
-        let detour = choice.detour.take();
-        while self.at.path.len() > depth {
+        while self.at.path.len() > choice.depth {
             self.at.undo();
         }
-        self.shared = self.shared.min(depth);
-        let next = match detour {
-            Some(detour) => Next::Detour(detour),
-            None => {
-                Next::One(self.untried.pop().expect("a choice is kept while it has continuations"))
-            }
+        self.shared = self.shared.min(choice.depth);
+        let next = if self.untried.len() > choice.first_untried {
+            self.untried.pop().map(Next::One)
+        } else {
+            choice.detours.pop_front().map(Next::Detour)
         };
-        if self.untried.len() == first_untried {
+        if self.untried.len() == choice.first_untried && choice.detours.is_empty() {
             self.choices.pop();
         }
-        Some(next)
+        Some(next.expect("a choice is kept while it has continuations"))
     }
 
     /// Places an operation that fits. False if that destroys a value that another must read.
@@ -289,31 +295,43 @@ impl<'a> Search<'a> {
         true
     }
 
-    /// Pushes the required operations that fit onto `untried`, with the one that returns first on
-    /// top, and defers the optional ones that were invoked by the time `until`.
+    /// Pushes the required operations that fit onto `untried`, and defers the optional ones that
+    /// were invoked by the time `until`.
+    ///
+    /// The most urgent operation is the one that returns first. It comes on top, or else those that
+    /// write what it must read. So no write is used up before it is needed.
     fn push_continuations(&mut self, until: u64) {
+        /// With how many others an operation is compared. If there are more kinds, few are equal.
+        const COMPARED_MAX: usize = 16;
         let helpers = self.optional_index.helpers(&mut self.at, &self.callable, until);
         // The longest order may end here, even if an optional operation can follow.
         let may_end_here = helpers.is_empty() || self.goal == Goal::Longest;
         self.defer(helpers);
+        let at = &self.at;
+        self.callable.sort_by_key(|item| at.machine.required[*item as usize].returned);
+        let urgent = *self.callable.first().expect("an unplaced operation is callable");
         let first = self.untried.len();
-        let callable = self.callable.iter().map(|item| Candidate::Required(*item));
-        self.untried.extend(callable.filter(|what| self.at.fits(*what)));
-        let required = &self.at.machine.required;
-        let returned = |item: u32| required[item as usize].returned;
-        self.untried[first..].sort_by_key(|candidate| match candidate {
-            Candidate::Required(item) => Reverse(returned(*item)),
-            Candidate::Optional(_) => unreachable!("optional operations are deferred"),
-        });
+        for what in self.callable.iter().map(|item| Candidate::Required(*item)) {
+            let mut others = self.untried[first..].iter().take(COMPARED_MAX);
+            if at.fits(what) && others.all(|other| at.steps(*other) != at.steps(what)) {
+                self.untried.push(what);
+            }
+        }
+        self.untried[first..].reverse();
+        let unmet = at.steps(Candidate::Required(urgent)).iter().find(|step| !at.meets(step));
+        if let Some(&Step { cell, precondition: Precondition::Is(value), .. }) = unmet {
+            let supplies =
+                |step: &Step<Value>| (step.cell, step.effect) == (cell, CellEffect::Set(value));
+            self.untried[first..].sort_by_key(|what| at.steps(*what).iter().any(supplies));
+        }
         if self.untried.len() == first && may_end_here {
-            let urgent = self.callable.iter().copied().min_by_key(|item| returned(*item));
-            self.note_stuck(urgent.expect("an unplaced operation is callable"));
+            self.note_stuck(urgent);
         }
     }
 
     /// Defers optional operations until the alternatives of the last few steps are exhausted.
     ///
-    /// Each helper becomes a choice below those of the recent steps. By the time it is taken, the
+    /// Each helper is added to the earliest choice of the recent steps. By the time it is taken, the
     /// search has undone those steps, so its detour repeats them and then places the helper.
     fn defer(&mut self, helpers: Vec<Candidate>) {
         /// How many steps back alternatives take priority. The number affects only the order in
@@ -325,16 +343,13 @@ impl<'a> Search<'a> {
         let here = self.at.path.len();
         let horizon = here.saturating_sub(LOOKBACK);
         let index = self.choices.partition_point(|choice| choice.depth < horizon);
-        let (depth, first_untried) = match self.choices.get(index) {
-            Some(choice) => (choice.depth, choice.first_untried),
-            None => (here, self.untried.len()),
-        };
-        let way_here: Vec<Candidate> =
-            self.at.path[depth..].iter().map(|placed| placed.what).collect();
-        for helper in helpers {
-            let detour = Some(way_here.iter().copied().chain([helper]).collect());
-            self.choices.insert(index, Choice { depth, first_untried, detour });
+        if index == self.choices.len() {
+            self.choose_here(self.untried.len());
         }
+        let choice = &mut self.choices[index];
+        let way_here = self.at.path[choice.depth..].iter().map(|placed| placed.what);
+        let detour = |helper| way_here.clone().chain([helper]).collect();
+        choice.detours.extend(helpers.into_iter().map(detour));
     }
 
     /// Whether the current path places more required operations than any that met an obstacle.

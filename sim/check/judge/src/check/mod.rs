@@ -37,9 +37,10 @@ use self::health::Health;
 use self::liveness::{recovery, responsiveness};
 use self::report::Report;
 use self::safety::linearizability::{Basis, SEARCH_STEPS, Timeline};
+use self::safety::restores::Restores;
 use self::safety::{
     answers, apps, authorization, by_revision, headers, leases, linearizability, monitoring, reads,
-    restores, watch,
+    watch,
 };
 use self::selection::{is_across_stores, needs_all_writes, needs_only_keys, reads_log};
 use self::stores::{Forced, Served, Store, Undecoded, View};
@@ -82,22 +83,7 @@ pub(crate) fn unabridged(
         }
         _ => None,
     };
-    let stores = stores::split(&run, forced.as_ref());
-    // A subject caches values that borrow from its outcome, so the outcome must live outside it.
-    let outcomes = Vec::from_iter(stores.iter().map(|_| OnceCell::new()));
-    let subjects = Vec::from_iter(
-        stores.iter().zip(&outcomes).map(|(store, outcome)| Subject::of(store, outcome, selection)),
-    );
-
-    // Run each checker on every store and merge its reports, unless it looks at all stores at once.
-    let selected = Checker::ALL.iter().copied().filter(|checker| selection.holds(*checker));
-    let mut reports = BTreeMap::new();
-    for checker in selected {
-        let parts = subjects.iter().filter_map(|subject| subject.report(checker));
-        let report =
-            parts.reduce(merge).or_else(|| across_stores(checker, &run, &stores, &subjects));
-        reports.extend(report.map(|report| (checker, report)));
-    }
+    let mut reports = check_stores(&run, forced.as_ref(), selection);
     if let Some(Forced { since, .. }) = forced {
         check_log_before(since, &run, selection, &mut reports);
     }
@@ -117,6 +103,66 @@ pub(crate) fn unabridged(
         report.append(undecided_report(*checker, Unknown::UnreadSetting, &what));
     }
     reports.into_values().collect()
+}
+
+/// Runs each checker on every store and merges its reports, or else on all stores at once.
+fn check_stores(
+    run: &View<'_>,
+    forced: Option<&Forced>,
+    selection: &Selection,
+) -> BTreeMap<Checker, CheckReport> {
+    let (history, internals) = (&*run.history, run.internals.as_deref());
+    let selected = || Checker::ALL.iter().copied().filter(|checker| selection.holds(*checker));
+    let owners = Owners::of(history, internals);
+    let mut restores =
+        selection.holds(Checker::Restores).then(|| Restores::begin(history, &owners));
+    let keeps_timelines = restores.as_ref().is_some_and(Restores::needs_timelines)
+        || (selection.holds(Checker::App) && !history.apps.is_empty());
+    let mut timelines = vec![None; owners.count()];
+    let mut parts = BTreeMap::new();
+    let mut usable = internals;
+    stores::split(run, &owners, forced, |number, store| {
+        // A subject caches values that borrow from its outcome, so the outcome must live outside it.
+        let outcome = OnceCell::new();
+        let subject = Subject::of(store, &outcome, selection);
+        parts.extend(selected().filter_map(|it| Some(((it, number), subject.report(it)?))));
+        if let Some(restores) = &mut restores {
+            restores.check_snapshots_of(number, store, || subject.complete_timeline());
+        }
+        let is_kept = keeps_timelines && subject.complete_timeline().is_some();
+        drop(subject);
+        timelines[number] = outcome.into_inner().filter(|_| is_kept).and_then(|it| it.timeline);
+        // After `--force-new-cluster`, the recorded roles of the members do not belong to one log.
+        // The stores then lack their internals, and no checker may use the run's.
+        usable = usable.filter(|_| store.calls.internals.is_some());
+    });
+    let timelines = Vec::from_iter(timelines.iter().map(Option::as_ref));
+    let mut reports = BTreeMap::new();
+    for ((checker, _), part) in parts {
+        let merged = reports.remove(&checker).into_iter().chain([part]).reduce(merge);
+        reports.extend(merged.map(|report| (checker, report)));
+    }
+    let has_http_calls =
+        || history.operations.iter().any(|it| matches!(it.call, Call::Http { .. }));
+    for checker in selected() {
+        let report = match checker {
+            Checker::Restores => restores.take().map(|it| it.finish(&timelines)),
+            Checker::App if !history.apps.is_empty() => {
+                let of_programs = Served::all(history).into_iter().map(|store| {
+                    let timeline = store.cluster.and_then(|cluster| timelines[cluster]);
+                    by_revision::check(history, &store, timeline)
+                });
+                Some(of_programs.fold(apps::check(history, internals, &timelines), merge))
+            }
+            Checker::Monitoring if history.external.is_none() && has_http_calls() => {
+                Some(monitoring::check(history, usable))
+            }
+            Checker::Process => Some(liveness::exits::check(history, &selection.withheld)),
+            _ => None,
+        };
+        reports.extend(report.map(|report| (checker, report)));
+    }
+    reports
 }
 
 /// Describes the first setting that detsim could not read, of a process that has served. A server
@@ -149,7 +195,9 @@ fn check_log_before(
         report.not_checked.retain(|it| it.reason != Reason::NotRecorded);
         report.not_checked.insert(0, Unchecked::new(Reason::NotRecorded, rest));
     }
-    for store in &stores::split(&run.before(since), None) {
+    let early = run.before(since);
+    let owners = Owners::of(&early.history, early.internals.as_deref());
+    stores::split(&early, &owners, None, |_, store| {
         let outcome = OnceCell::new();
         let subject = Subject::of(store, &outcome, selection);
         for (checker, report) in reports.iter_mut().filter(|(checker, _)| reads_log(**checker)) {
@@ -158,7 +206,7 @@ fn check_log_before(
             early.findings.retain(|finding| !report.findings.contains(finding));
             *report = merge(std::mem::take(report), early);
         }
-    }
+    });
     let exemption = Exemption::ForcedNewCluster;
     let mut waived = Report::new(Checker::Raft);
     for rule in exemption.rules() {
@@ -166,41 +214,6 @@ fn check_log_before(
     }
     if let Some(report) = reports.get_mut(&Checker::Raft) {
         report.append(waived.finish());
-    }
-}
-
-/// The report of a checker that looks at all stores together. `None` for any other checker, or if
-/// the run has nothing for the checker to check. There must be at least one store, and `subjects`
-/// has one item for each.
-fn across_stores(
-    checker: Checker,
-    run: &View<'_>,
-    stores: &[Store<'_>],
-    subjects: &[Subject<'_>],
-) -> Option<CheckReport> {
-    let history = &*run.history;
-    let internals = run.internals.as_deref();
-    let timelines = || Vec::from_iter(subjects.iter().map(Subject::complete_timeline));
-    let has_http_calls =
-        || history.operations.iter().any(|it| matches!(it.call, Call::Http { .. }));
-    match checker {
-        Checker::Restores => Some(restores::check(history, internals, stores, &timelines())),
-        Checker::App if !history.apps.is_empty() => {
-            let timelines = timelines();
-            let of_programs = Served::all(history).into_iter().map(|store| {
-                let timeline = store.cluster.and_then(|cluster| timelines[cluster]);
-                by_revision::check(history, &store, timeline)
-            });
-            Some(of_programs.fold(apps::check(history, internals, &timelines), merge))
-        }
-        Checker::Monitoring if history.external.is_none() && has_http_calls() => {
-            // After `--force-new-cluster`, the recorded roles of the members do not belong to one
-            // log. All stores then lack their internals, and this checker must not use the run's.
-            let are_usable = stores[0].calls.internals.is_some();
-            Some(monitoring::check(history, internals.filter(|_| are_usable)))
-        }
-        Checker::Process => Some(liveness::exits::check(history, &subjects[0].selection.withheld)),
-        _ => None,
     }
 }
 

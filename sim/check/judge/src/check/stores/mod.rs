@@ -14,6 +14,7 @@ mod undecoded;
 mod view;
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use detsim_record::{CheckReport, Command, History, Internals, OpId, Time};
 use detsim_spec::errors::ELSEWHERE;
@@ -59,6 +60,24 @@ impl<'a> Store<'a> {
 
     fn effects_mut(&mut self) -> &mut View<'a> {
         self.effects.get_or_insert_with(|| self.calls.clone())
+    }
+
+    /// Turns what was recorded into what the model can follow. `undecoded` is when the first call
+    /// that could not be decoded may have taken effect.
+    fn adapt(&mut self, forced: Option<&Forced>, undecoded: Time) {
+        if let Some(forced) = forced {
+            forced.apply(self);
+        }
+        if undecoded != Time::NEVER {
+            self.effects = Some(self.effects().before(undecoded));
+            self.is_partial = true;
+        }
+        limits::unify(self);
+        if self.effects().history.operations.iter().any(|it| it.concurrency_call().is_some()) {
+            let View { history, internals } = self.effects_mut();
+            self.origins =
+                concurrency::expand(history.to_mut(), internals.as_mut().map(Cow::to_mut));
+        }
     }
 
     /// Whether a client sent this operation to this store. `effects` also has inherited operations
@@ -113,20 +132,34 @@ fn suffix(history: &History, owners: &Owners<'_>, number: usize) -> String {
     }
 }
 
-/// The stores of a run, in the order in which [`Owners`] numbers them. With `forced`, the stores
-/// lack the recorded log, and are adapted to the start with `--force-new-cluster`.
-pub(in crate::check) fn split<'a>(run: &'a View<'a>, forced: Option<&Forced>) -> Vec<Store<'a>> {
+/// Passes each store of a run to `take`, with the number that `owners` gives it. With `forced`, the
+/// stores lack the recorded log, and are adapted to the start with `--force-new-cluster`.
+///
+/// Each store is about as large as the whole run. So it is passed on, and freed, as soon as the last
+/// cluster that was restored from it has been built. That need not be in the order of the numbers.
+pub(in crate::check) fn split<'a>(
+    run: &'a View<'a>,
+    owners: &Owners<'_>,
+    forced: Option<&Forced>,
+    mut take: impl FnMut(usize, &Store<'a>),
+) {
     let history = &*run.history;
-    let owners = Owners::of(history, run.internals.as_deref());
-    let count = 1 + history.restored.len() + owners.independent.len();
-    let mut stores: Vec<Store<'a>> = Vec::new();
+    let count = owners.count();
+    let source_of = |number| origin(history, history.restore_of(number)?, owners);
+    let mut last_heirs = Vec::from_iter(0..count);
+    for (heir, source) in (0..count).filter_map(|heir| Some((heir, source_of(heir)?))) {
+        last_heirs[source.store] = last_heirs[source.store].max(heir);
+    }
+    let undecoded = Undecoded::all(history, run.internals.as_deref());
+    let effective = undecoded.iter().map(|it| it.effective).fold(Time::NEVER, Time::min);
+    let mut built: BTreeMap<usize, Store<'a>> = BTreeMap::new();
     for number in 0..count {
-        let mut calls = if count == 1 { run.borrowed() } else { run.of_store(&owners, number) };
+        let mut calls = if count == 1 { run.borrowed() } else { run.of_store(owners, number) };
         if forced.is_some() {
             calls.internals = calls.internals.map(|all| Cow::Owned(forced::without_log(&all)));
         }
         let mut store = Store {
-            suffix: suffix(history, &owners, number),
+            suffix: suffix(history, owners, number),
             calls,
             effects: None,
             shift: 0,
@@ -135,30 +168,16 @@ pub(in crate::check) fn split<'a>(run: &'a View<'a>, forced: Option<&Forced>) ->
             origins: Vec::new(),
         };
         if let Some(restored) = history.restore_of(number) {
-            let source = origin(history, restored, &owners);
-            let source = source.and_then(|it| Some((stores.get(it.store)?, it.index)));
+            let source = source_of(number).and_then(|it| Some((built.get(&it.store)?, it.index)));
             restored::begin(history, &mut store, restored, source);
         }
-        stores.push(store);
-    }
-    // A restored store inherits from its source as that was recorded. So the stores are modified
-    // only after all have been built.
-    let undecoded = Undecoded::all(history, run.internals.as_deref());
-    let effective = undecoded.iter().map(|it| it.effective).fold(Time::NEVER, Time::min);
-    for store in &mut stores {
-        if let Some(forced) = forced {
-            forced.apply(store);
-        }
-        if effective != Time::NEVER {
-            store.effects = Some(store.effects().before(effective));
-            store.is_partial = true;
-        }
-        limits::unify(store);
-        if store.effects().history.operations.iter().any(|it| it.concurrency_call().is_some()) {
-            let View { history, internals } = store.effects_mut();
-            store.origins =
-                concurrency::expand(history.to_mut(), internals.as_mut().map(Cow::to_mut));
+        built.insert(number, store);
+        // A restored store inherits from its source as that was recorded, so a store is adapted only
+        // after its last heir has been built.
+        for (done, mut store) in built.extract_if(.., |own, _| last_heirs[*own] == number) {
+            store.adapt(forced, effective);
+            take(done, &store);
         }
     }
-    stores
+    assert!(built.is_empty(), "every store is checked");
 }

@@ -3,6 +3,7 @@
 //! The original cluster is store 0, and the restored clusters follow in the order of their
 //! restores. After them come the clusters that are independent of the original one.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{Call, History, Internals, MemberIndex, OpId, Operation, ServerProcess, Time};
@@ -13,8 +14,13 @@ use detsim_record::{Call, History, Internals, MemberIndex, OpId, Operation, Serv
 /// independent clusters have generation 0 like the original one.
 pub(crate) struct Owners<'a> {
     history: &'a History,
-    /// The generation of the log entry of each operation that has one.
+    /// The generation of the log entry of each operation that has one. Empty for a single store.
     by_entry: BTreeMap<OpId, usize>,
+    /// Each member's entries into generations, by a restore or by its return to the original data,
+    /// in order.
+    entered: Vec<(MemberIndex, Time, usize)>,
+    /// By operation, its store, or `None` if it cannot be assigned. Computed on first use.
+    assigned: OnceCell<Vec<Option<usize>>>,
     /// The cluster ID that each store has in its responses.
     reported: BTreeMap<usize, u64>,
     /// The hosts of each cluster that is independent of the original one.
@@ -23,11 +29,19 @@ pub(crate) struct Owners<'a> {
 
 impl<'a> Owners<'a> {
     pub fn of(history: &'a History, internals: Option<&Internals>) -> Owners<'a> {
-        let entries = internals.map_or(&[][..], |internals| &internals.committed);
+        let independent = independent(history, internals);
+        let is_single = history.restored.is_empty() && independent.is_empty();
+        let entries = internals.filter(|_| !is_single).map_or(&[][..], |it| &it.committed);
         let by_entry =
             entries.iter().filter_map(|entry| Some((entry.op?, entry.generation))).collect();
-        let independent = independent(history, internals);
-        let mut owners = Owners { history, by_entry, reported: BTreeMap::new(), independent };
+        let restored = history.restored.iter().map(|restored| &restored.entered);
+        let generations = std::iter::once(&history.returned).chain(restored).enumerate();
+        let mut entered = Vec::from_iter(generations.flat_map(|(generation, entered)| {
+            entered.iter().map(move |(member, at)| (*member, *at, generation))
+        }));
+        entered.sort_unstable();
+        let (assigned, reported) = Default::default();
+        let mut owners = Owners { history, by_entry, entered, assigned, reported, independent };
         for operation in &history.operations {
             let (first, last) = owners.stores_at_both_ends(operation);
             if first == last
@@ -37,6 +51,18 @@ impl<'a> Owners<'a> {
             }
         }
         owners
+    }
+
+    /// The number of stores.
+    pub fn count(&self) -> usize {
+        1 + self.history.restored.len() + self.independent.len()
+    }
+
+    /// The store of an operation of the history, unless it `is_unassignable`.
+    pub fn assigned(&self, op: OpId) -> Option<usize> {
+        let assign = |it| (!self.is_unassignable(it)).then(|| self.store_of(it));
+        let all = || self.history.operations.iter().map(assign).collect();
+        self.assigned.get_or_init(all)[op.0 as usize]
     }
 
     /// The stores of an operation's member at invocation and at completion.
@@ -68,17 +94,10 @@ impl<'a> Owners<'a> {
 
     /// The store of a member at a time.
     pub fn store_at(&self, member: MemberIndex, at: Time) -> usize {
-        // The member has the generation that it entered last, by a restore or by its return to the
-        // original data.
-        let last_entry = |entered: &[(MemberIndex, Time)]| {
-            let times = entered.iter().filter(|(who, when)| *who == member && *when <= at);
-            times.map(|(_, when)| *when).max()
-        };
-        let restored = self.history.restored.iter().map(|restored| &restored.entered);
-        let generations = std::iter::once(&self.history.returned).chain(restored).enumerate();
-        let known = generations
-            .filter_map(|(generation, entered)| Some((last_entry(entered)?, generation)));
-        self.store_of_generation(member, known.max().map_or(0, |(_, generation)| generation))
+        // The member has the generation that it entered last.
+        let earlier = self.entered.partition_point(|(who, when, _)| (*who, *when) <= (member, at));
+        let last = self.entered[..earlier].last().filter(|(who, ..)| *who == member);
+        self.store_of_generation(member, last.map_or(0, |(.., generation)| *generation))
     }
 
     /// The store of a member whose data has `generation`, which is 0 for the original cluster and

@@ -54,7 +54,7 @@ impl<'a> View<'a> {
         let is_member = |member, at| owners.store_at(member, at) == number;
         let mut own = all.clone();
         for operation in &mut own.operations {
-            if owners.store_of(operation) != number || owners.is_unassignable(operation) {
+            if owners.assigned(operation.id) != Some(number) {
                 blank(operation);
             }
         }
@@ -104,9 +104,6 @@ fn observations(all: &Internals, is_kept: impl Fn(MemberIndex, Time) -> bool) ->
     kept.statuses.retain(|it| is_kept(it.member, it.at));
     kept.syncs.retain(|it| is_kept(it.member, it.at));
     kept.repairs.retain(|it| is_kept(it.member, it.at));
-    // These two lists are the largest, and a run keeps one copy for each store.
-    kept.applied.shrink_to_fit();
-    kept.facts.shrink_to_fit();
     kept
 }
 

@@ -5,16 +5,19 @@ use detsim_spec::model::Model;
 
 use super::concurrency::owner_at;
 use super::replay::Replay;
-use crate::check::stores::{self, View};
+use crate::check::stores::{self, Owners, View};
 
 /// Whether a `Lock` call succeeded once the contenders before its original key were gone, although
 /// its key had been deleted and created again while it waited.
 pub(crate) fn won_with_a_newer_key(history: &History, log: &Internals, lock: &Operation) -> bool {
     let run = View::of(history, Some(log));
-    stores::split(&run, None).iter().filter(|store| store.has_served(lock.id)).any(|store| {
+    let mut has_won = false;
+    stores::split(&run, &Owners::of(history, Some(log)), None, |_, store| {
         let View { history, internals } = store.effects();
-        internals.as_ref().is_some_and(|log| had_its_turn(history, log, lock))
-    })
+        has_won |= store.has_served(lock.id)
+            && internals.as_ref().is_some_and(|log| had_its_turn(history, log, lock));
+    });
+    has_won
 }
 
 /// Replays one store's log, and tests whether the call's original place had reached the head of the

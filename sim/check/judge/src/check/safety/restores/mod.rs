@@ -13,8 +13,8 @@ mod watches;
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
-    CheckReport, ClientId, History, Imported, Internals, Operation, Reason, Restored, Rule,
-    ServerProcess, Time,
+    CheckReport, ClientId, History, Imported, Operation, Reason, Restored, Rule, ServerProcess,
+    Time,
 };
 use detsim_spec::deadlines::TIMER_DELAY;
 use detsim_spec::describe;
@@ -27,44 +27,64 @@ use crate::check::safety::linearizability::{Basis, Timeline};
 use crate::check::stores::{Origin, Owners, Store, origin, saved_revision};
 use crate::check::white_box::replicas::Hashed;
 
-/// Checks snapshots, and what clients carry from one cluster to the next. `timelines` must have one
-/// element for each of the `stores`.
-pub(in crate::check) fn check(
-    history: &History,
-    internals: Option<&Internals>,
-    stores: &[Store<'_>],
-    timelines: &[Option<&Timeline>],
-) -> CheckReport {
-    let mut report = Report::new(Checker::Restores);
-    let saves = history.operations.iter().filter_map(|save| Some((save, saved_revision(save)?)));
-    let saves: Vec<(&Operation, i64)> = saves.collect();
-    if saves.is_empty() && history.restored.is_empty() {
-        return report.finish();
+/// Checks snapshots, and what clients carry from one cluster to the next.
+pub(in crate::check) struct Restores<'a> {
+    history: &'a History,
+    owners: &'a Owners<'a>,
+    report: Report,
+}
+
+impl<'a> Restores<'a> {
+    /// Checks what needs no store.
+    pub fn begin(history: &'a History, owners: &'a Owners<'a>) -> Restores<'a> {
+        let mut report = Report::new(Checker::Restores);
+        for save in &history.operations {
+            let Some(revision) = saved_revision(save) else { continue };
+            if history.is_of_app(save) {
+                check_stale_file(history, owners, save, revision, &mut report);
+            } else {
+                check_stale(history, owners, save, revision, &mut report);
+            }
+        }
+        Restores { history, owners, report }
     }
-    let owners = Owners::of(history, internals);
-    for (save, revision) in saves {
-        if history.is_of_app(save) {
-            check_stale_file(history, &owners, save, revision, &mut report);
-        } else {
-            check_stale(history, &owners, save, revision, &mut report);
+
+    /// Checks the restored snapshots whose source is the store with this `number`.
+    pub fn check_snapshots_of<'t>(
+        &mut self,
+        number: usize,
+        source: &Store<'_>,
+        timeline: impl Fn() -> Option<&'t Timeline>,
+    ) {
+        let Restores { history, owners, report } = self;
+        for restored in &history.restored {
+            let origin = origin(history, restored, owners).filter(|it| it.store == number);
+            let Some(Origin { index, .. }) = origin else { continue };
+            let save = history.operation(restored.saved);
+            check_revision_at_index(save, index, source, timeline(), report);
+            if let Some(timeline) = timeline() {
+                check_content(history, restored, timeline, report);
+            }
         }
     }
-    for restored in &history.restored {
-        let Some(Origin { store, index }) = origin(history, restored, &owners) else { continue };
-        let save = history.operation(restored.saved);
-        check_revision_at_index(save, index, &stores[store], timelines[store], &mut report);
-        if let Some(timeline) = timelines[store] {
-            check_content(history, restored, timeline, &mut report);
+
+    /// Whether `finish` reads the timelines.
+    pub fn needs_timelines(&self) -> bool {
+        !self.history.restored.is_empty() && !self.history.watched.is_empty()
+    }
+
+    /// Checks what clients carry across restores. `timelines` has one element for each store.
+    pub fn finish(self, timelines: &[Option<&Timeline>]) -> CheckReport {
+        let Restores { history, owners, mut report } = self;
+        if !history.restored.is_empty() {
+            check_carried_revisions(history, owners, &mut report);
+            check_reissued_tokens(history, owners, &mut report);
+            watches::check(history, owners, timelines, &mut report);
+            check_shared_cluster_id(history, owners, &mut report);
+            check_hashes(history, owners, &mut report);
         }
+        report.finish()
     }
-    if !history.restored.is_empty() {
-        check_carried_revisions(history, &owners, &mut report);
-        check_reissued_tokens(history, &owners, &mut report);
-        watches::check(history, &owners, timelines, &mut report);
-        check_shared_cluster_id(history, &owners, &mut report);
-        check_hashes(history, &owners, &mut report);
-    }
-    report.finish()
 }
 
 /// Checks that a snapshot includes every revision that its member returned before the snapshot was

@@ -53,7 +53,8 @@ impl<'a> Uninterrupted<'a> {
             Some(log) if store.unknown.is_none() => replay_log(&store.effects().history, log),
             _ => None,
         };
-        let models = stores::split(&run, None).iter().map(model_of).collect();
+        let mut models = vec![None; owners.count()];
+        stores::split(&run, &owners, None, |number, store| models[number] = model_of(store));
         Uninterrupted { record, models, applied }
     }
 

@@ -8,6 +8,7 @@
 pub mod api;
 pub mod auth;
 pub mod backup;
+pub mod crc;
 pub mod digest;
 pub mod driver;
 mod exit;
@@ -21,6 +22,8 @@ pub mod proto;
 pub mod state;
 pub mod storage;
 pub mod stored;
+mod table;
 pub mod time;
+mod varint;
 
 pub use detcd_config::{self as config, planted, report, version};

@@ -14,7 +14,7 @@ fn varint(buffer: &mut Vec<u8>, mut value: u64) {
 }
 
 fn put(segment: &mut Vec<u8>, chain: &mut u32, kind: u8, data: Option<&[u8]>) {
-    *chain = crc32c::crc32c_append(*chain, data.unwrap_or_default());
+    *chain = detcd::crc::append(*chain, data.unwrap_or_default());
     let mut record = vec![0x08, kind, 0x10];
     varint(&mut record, u64::from(*chain));
     if let Some(data) = data {

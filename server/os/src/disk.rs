@@ -3,15 +3,16 @@
 //! Paths are relative to a root directory. Directories get mode 0700 and files 0600.
 
 use std::fs::{self, DirBuilder, OpenOptions, TryLockError};
-use std::io::{self, ErrorKind, IoSliceMut};
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::PathBuf;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use rustix::fs::{FallocateFlags, fallocate};
-use rustix::io::{Errno, ReadWriteFlags, preadv2};
+use rustix::io::Errno;
 
 use super::mapping::{MappedFile, Mapping};
+use super::shared::SharedFile;
 use detcd::storage::disk::{Disk, File, Mapped, Path};
 use detcd::stored::Reader;
 
@@ -107,23 +108,6 @@ impl Disk for OsDisk {
     }
 }
 
-/// A duplicate of a file's descriptor.
-#[derive(Debug)]
-struct OsReader(fs::File);
-
-impl Reader for OsReader {
-    fn read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
-        self.0.read_exact_at(buffer, offset)
-    }
-
-    /// Reads only from the page cache. On a file system without `RWF_NOWAIT`, this always returns
-    /// false, so that a worker thread reads the value instead.
-    fn read_cached(&self, offset: u64, buffer: &mut [u8]) -> bool {
-        let len = buffer.len();
-        preadv2(&self.0, &mut [IoSliceMut::new(buffer)], offset, ReadWriteFlags::NOWAIT) == Ok(len)
-    }
-}
-
 #[derive(Debug)]
 struct OsFile {
     file: fs::File,
@@ -131,11 +115,23 @@ struct OsFile {
     is_locked: bool,
     /// The mappings of this file, which must not see its later changes.
     mappings: Vec<Weak<Mapping>>,
+    shared: OnceLock<Option<SharedFile>>,
 }
 
 impl OsFile {
     fn new(file: fs::File) -> OsFile {
-        OsFile { file, is_read_only: false, is_locked: false, mappings: Vec::new() }
+        OsFile {
+            file,
+            is_read_only: false,
+            is_locked: false,
+            mappings: Vec::new(),
+            shared: OnceLock::new(),
+        }
+    }
+
+    /// `None` if no descriptor is left for a duplicate.
+    fn shared(&self) -> Option<&SharedFile> {
+        self.shared.get_or_init(|| self.file.try_clone().ok().map(SharedFile::new)).as_ref()
     }
 
     /// The mappings that are still in use.
@@ -218,9 +214,12 @@ impl File for OsFile {
         Ok(())
     }
 
-    /// `None` if no descriptor is left for a duplicate.
+    fn view(&self, offset: u64, len: usize) -> Option<&[u8]> {
+        self.shared()?.view(offset, len)
+    }
+
     fn reader(&self) -> Option<Box<dyn Reader>> {
-        Some(Box::new(OsReader(self.file.try_clone().ok()?)))
+        Some(Box::new(self.shared()?.clone()))
     }
 
     fn map(&mut self, len: u64) -> Option<Box<dyn Mapped>> {

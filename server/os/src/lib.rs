@@ -5,6 +5,8 @@
 pub mod disk;
 #[cfg(target_os = "linux")]
 mod mapping;
+#[cfg(target_os = "linux")]
+mod shared;
 pub mod usage;
 
 /// The content of a file. On Linux, a large file is mapped if possible, so that the kernel can drop

@@ -18,6 +18,7 @@ mod net;
 mod notify;
 mod process;
 mod security;
+mod storage;
 mod telemetry;
 pub mod utility;
 mod workers;
@@ -66,6 +67,7 @@ fn ignore_signals() {
 pub fn serve(arguments: &[String], environment: &[(String, String)]) -> ExitCode {
     exit_on_panic();
     ignore_signals();
+    storage::prepare();
     if let Some(line) = arguments::proxy_refusal(arguments) {
         eprintln!("{line}");
         return ExitCode::FAILURE;

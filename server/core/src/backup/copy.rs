@@ -1,9 +1,7 @@
 //! Copies a snapshot's database to a file, verifying and stripping the trailing hash.
 
-use sha2::{Digest as _, Sha256};
-
 use super::restore::HashCheck;
-use super::{BackupError, HASH_BYTES, NamedPath, has_hash};
+use super::{BackupError, HASH_BYTES, NamedPath, has_hash, sha256};
 use crate::storage::disk::{Disk, File, parent};
 
 /// The size of one read or write, which bounds the memory that a copy needs.
@@ -17,7 +15,9 @@ const CHUNK_BYTES: u64 = 1 << 16;
 pub fn verify(snapshot: &[u8]) -> Result<(), BackupError> {
     match snapshot.split_last_chunk() {
         Some((body, expected)) if has_hash(snapshot.len() as u64) => {
-            compare(*expected, Sha256::digest(body).into())
+            let mut hash = sha256::begin();
+            hash.add(body);
+            compare(*expected, hash.finish())
         }
         _ => Err(BackupError::HashMissing),
     }
@@ -49,12 +49,12 @@ pub(super) fn copy(
     let directory = parent(&to.path);
     disk.create_dir_all(directory).map_err(BackupError::io("mkdir", to))?;
     let mut target = disk.create(&to.path).map_err(BackupError::io("open", to))?;
-    let mut hash = Sha256::new();
+    let mut hash = sha256::begin();
     let mut offset = 0;
     while offset < body_bytes {
         let mut chunk = vec![0; CHUNK_BYTES.min(body_bytes - offset) as usize];
         fill(&*source, from, offset, &mut chunk)?;
-        hash.update(&chunk);
+        hash.add(&chunk);
         target.write_at(offset, &chunk).map_err(BackupError::io("write", to))?;
         offset += chunk.len() as u64;
     }
@@ -66,7 +66,7 @@ pub(super) fn copy(
     if !is_hashed {
         return Err(BackupError::HashMissing);
     }
-    compare(expected, hash.finalize().into())
+    compare(expected, hash.finish())
 }
 
 /// Fills the buffer. The file's size is already known, so a short read is an error.

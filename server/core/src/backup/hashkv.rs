@@ -4,7 +4,6 @@
 //! hash. This one leaves the file unchanged.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use serde::Serialize;
 
@@ -13,11 +12,10 @@ use super::status::require_content;
 use super::{BackupError, NamedPath};
 use crate::config::CompatVersion;
 use crate::config::json;
-use crate::lease::{Lessor, LessorConfig};
-use crate::mvcc::Store;
-use crate::storage::bolt::Bolt;
+use crate::mvcc::{CompactionHash, FileHasher, RestoreError};
+use crate::storage::bolt::{Bolt, ReadTx};
 use crate::storage::disk::Disk;
-use crate::storage::schema::{DatabaseImage, bucket};
+use crate::storage::schema::{DatabaseImage, SchemaError, bucket};
 
 /// The output of `etcdutl hashkv`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,16 +51,27 @@ pub fn hash_keys(
 ) -> Result<KeysHash, BackupError> {
     require_content(&**disk, file)?;
     let tx = Bolt::inspect(&**disk, &file.path)?;
-    let image = DatabaseImage::read_buckets(&tx, &[bucket::KEY, bucket::META])?;
-    // The lessor has no effect on the hash.
-    let config = LessorConfig { ttl_seconds_min: 0, retry: Duration::ZERO, checkpoint: false };
-    let store = Store::restore(Store::new(), &image, &mut Lessor::new(config))?;
-    let hash = store.view().hash_kv(revision).map_err(BackupError::Revision)?;
-    Ok(KeysHash {
-        hash: hash.hash,
-        revision: hash.hash_revision,
-        compact_revision: hash.compact_revision,
-        compat,
+    let meta = DatabaseImage::read_buckets(&tx, &[bucket::META])?;
+    let (finished, scheduled) =
+        (meta.finished_compact_revision()?, meta.scheduled_compact_revision()?);
+    let mut first = FileHasher::new(revision, finished, scheduled);
+    scan_keys(&tx, |key, row| first.note(key, row))?;
+    let mut second = first.begin_hashing().map_err(BackupError::Revision)?;
+    scan_keys(&tx, |key, row| second.add(key, row))?;
+    let CompactionHash { revision, compact_revision, hash } = second.finish();
+    Ok(KeysHash { hash, revision, compact_revision, compat })
+}
+
+/// Passes the rows of the `key` bucket to `take`. A file without that bucket has none.
+fn scan_keys(
+    tx: &ReadTx,
+    mut take: impl FnMut(&[u8], &[u8]) -> Result<(), RestoreError>,
+) -> Result<(), BackupError> {
+    if !tx.buckets()?.iter().any(|name| name == bucket::KEY) {
+        return Ok(());
+    }
+    tx.scan(bucket::KEY.as_bytes(), |key, row| {
+        Ok(take(key, row).map_err(|error| SchemaError::new(bucket::KEY, key, error.into()))?)
     })
 }
 

@@ -1,19 +1,15 @@
 //! Summarizes a snapshot without starting a member. The trailing hash is not verified; a restore
 //! does that.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
-
-use bytes::Bytes;
-use prost::Message as _;
 
 use super::{BackupError, NamedPath, stored_version};
 use crate::config::CompatVersion;
-use crate::mvcc::Revision;
-use crate::proto::mvccpb::KeyValue;
+use crate::mvcc::{Revision, RowFields};
 use crate::storage::bolt::{self, Bolt, BoltError, ReadTx};
 use crate::storage::disk::Disk;
 use crate::storage::schema::{DatabaseHasher, HashScope, bucket};
+use crate::table::Table;
 
 /// The output of `etcdutl snapshot status`. See `show` for its formats.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,23 +61,23 @@ fn summarize(tx: &ReadTx, compat: CompatVersion) -> Result<Status, BackupError> 
     let mut hasher = DatabaseHasher::new(HashScope::Everything);
     let mut rows_count = 0;
     let mut revision = 0;
-    let mut live = BTreeSet::new();
+    let mut live = Table::default();
     for name in tx.buckets()? {
         hasher.bucket(&name);
         let is_key = name == bucket::KEY;
-        for row in tx.rows(&name)? {
-            let (key, value) = row?;
-            hasher.row(&key, &value);
+        tx.scan(&name, |key, value| {
+            hasher.row(key, value);
             rows_count += 1;
             if is_key {
-                revision = track_live_key(&key, value, compat, &mut live)?;
+                revision = track_live_key(key, value, compat, &mut live)?;
             }
-        }
+            Ok::<(), BackupError>(())
+        })?;
     }
     Ok(Status {
         hash: hasher.finish(),
         revision,
-        total_keys: if compat == CompatVersion::V3_5 { rows_count } else { live.len() as u64 },
+        total_keys: if compat == CompatVersion::V3_5 { rows_count } else { live.count() as u64 },
         size_bytes: tx.size_bytes(),
         version: stored_version(tx)?,
         compat,
@@ -92,18 +88,20 @@ fn summarize(tx: &ReadTx, compat: CompatVersion) -> Result<Status, BackupError> 
 /// instead of keys, so for that version the value is not decoded and `live` stays empty.
 fn track_live_key(
     key: &[u8],
-    value: Bytes,
+    value: &[u8],
     compat: CompatVersion,
-    live: &mut BTreeSet<Bytes>,
+    live: &mut Table<Box<[u8]>, ()>,
 ) -> Result<i64, BackupError> {
-    let unreadable = || BackupError::Row(format!("key {key:?} of bucket key cannot be read"));
+    let unreadable = || {
+        BackupError::Row(format!("key b\"{}\" of bucket key cannot be read", key.escape_ascii()))
+    };
     let (revision, is_delete) = Revision::from_bucket_key(key).ok_or_else(unreadable)?;
     if compat > CompatVersion::V3_5 {
-        let kv = KeyValue::decode(value).map_err(|error| BackupError::Row(error.to_string()))?;
+        let row = RowFields::decode(value).map_err(|error| BackupError::Row(error.to_string()))?;
         if is_delete {
-            live.remove(&kv.key);
+            live.remove_if(&value[row.key], |()| true);
         } else {
-            live.insert(kv.key);
+            live.entry(value[row.key].into());
         }
     }
     Ok(revision.main)

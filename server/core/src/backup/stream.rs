@@ -1,8 +1,8 @@
 //! Streams a database to a client as `Maintenance.Snapshot` responses.
 
 use bytes::Bytes;
-use sha2::{Digest as _, Sha256};
 
+use super::sha256::{self, Sha256};
 use super::stored_version;
 use crate::config::CompatVersion;
 use crate::proto::etcdserverpb::SnapshotResponse;
@@ -17,7 +17,7 @@ pub struct SnapshotStream {
     body: Body,
     version: String,
     /// The hash of the bytes sent so far, or `None` once the hash itself has been sent.
-    hash: Option<Sha256>,
+    hash: Option<Box<dyn Sha256>>,
 }
 
 impl SnapshotStream {
@@ -32,7 +32,7 @@ impl SnapshotStream {
         } else {
             String::new()
         };
-        Ok(SnapshotStream { body, version, hash: Some(Sha256::new()) })
+        Ok(SnapshotStream { body, version, hash: Some(sha256::begin()) })
     }
 
     /// The next message; none after the one with the hash.
@@ -43,12 +43,10 @@ impl SnapshotStream {
     pub fn next_message(&mut self) -> Result<Option<SnapshotResponse>, BoltError> {
         let Some(hash) = &mut self.hash else { return Ok(None) };
         let blob = if self.body.remaining_bytes() == 0 {
-            let digest = hash.finalize_reset();
-            self.hash = None;
-            Bytes::copy_from_slice(&digest)
+            Bytes::copy_from_slice(&self.hash.take().expect("it is not sent yet").finish())
         } else {
             let chunk = self.body.next_chunk(BLOB_BYTES)?;
-            hash.update(&chunk);
+            hash.add(&chunk);
             chunk
         };
         let remaining_bytes = self.body.remaining_bytes();

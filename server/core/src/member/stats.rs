@@ -13,6 +13,8 @@ use crate::time::Monotonic;
 pub struct MemberStats {
     /// The index before the first in-memory log entry.
     pub log_base: u64,
+    /// The size of the entries in the log.
+    pub log_bytes: u64,
     /// The log's last index.
     pub log_last: u64,
     /// The last index that this process has applied.
@@ -64,6 +66,7 @@ impl Member {
         let size = running.persistence.size();
         Some(MemberStats {
             log_base: running.consensus.log_base(),
+            log_bytes: running.consensus.log().bytes(),
             log_last: running.consensus.view().last_index,
             applied: running.applied.index(),
             durable: running.persistence.durable_index(),

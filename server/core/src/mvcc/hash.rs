@@ -9,6 +9,7 @@ use super::change::Change;
 use super::revision::Revision;
 use super::state::StoreState;
 use crate::api::ApiError;
+use crate::crc;
 use crate::proto::etcdserverpb as pb;
 
 /// The hash of a finished compaction.
@@ -48,7 +49,7 @@ pub(super) struct KeyHasher {
 impl KeyHasher {
     pub fn new(compact_revision: i64, revision: i64) -> KeyHasher {
         // etcd's hash begins with the name of the bucket.
-        let hash = crc32c::crc32c(b"key");
+        let hash = crc::of(b"key");
         KeyHasher { compact_revision, revision, hash, keep: Keep::Nothing(hash) }
     }
 
@@ -71,14 +72,29 @@ impl KeyHasher {
             self.keep = Keep::Something;
         }
         let head = change.head();
-        let key = change.bucket_key();
+        let (key, len) = head.stamp.bucket_key();
+        let key = &key[..len];
         // This continues a CRC over the row's key and its value, of which only the CRC is at hand.
-        let add = |hash| shifted(crc32c::crc32c_append(hash, &key), head.row_bytes) ^ head.checksum;
+        let add = |hash| crc::join(crc::append(hash, key), head.checksum, head.row_bytes);
         if let Keep::Nothing(all) = &mut self.keep {
             *all = add(*all);
         }
         if !is_old || is_kept {
             self.hash = add(self.hash);
+        }
+    }
+
+    /// Like `feed`, but skips a change that the last compaction has yet to remove, so that the hash
+    /// does not depend on the progress of the removal. `is_newest_at` is asked about the compacted
+    /// or the hashed revision.
+    ///
+    /// What survives is a key's newest change up to the compacted revision, unless that is a
+    /// tombstone. For watchers, the log also keeps the other changes of exactly that revision.
+    pub fn feed_surviving(&mut self, change: &Change, is_newest_at: impl Fn(i64) -> bool) {
+        let KeyHasher { compact_revision, revision, .. } = *self;
+        let is_old = change.revision().main <= compact_revision;
+        if !is_old || (!change.is_delete() && is_newest_at(compact_revision)) {
+            self.feed(change, || is_newest_at(revision));
         }
     }
 
@@ -107,16 +123,24 @@ pub(super) fn hash_kv(state: &StoreState, revision: i64) -> Result<pb::HashKvRes
     })
 }
 
-/// Hashes the changes up to a revision, unless the last call has computed the same hash. As in
-/// etcd, a negative revision is no error: it covers no change.
+/// The revision that a request for a hash means. As in etcd, a negative one is no error: it covers
+/// no change.
+pub(super) fn hashed_revision(
+    requested: i64,
+    compacted: i64,
+    current: i64,
+) -> Result<i64, ApiError> {
+    match requested {
+        0 => Ok(current),
+        1.. if requested < compacted => Err(ApiError::Compacted),
+        _ if requested > current => Err(ApiError::FutureRevision),
+        _ => Ok(requested),
+    }
+}
+
+/// Hashes the changes up to a revision, unless the last call has computed the same hash.
 fn compute(state: &StoreState, revision: i64) -> Result<CompactionHash, ApiError> {
-    if revision > 0 && revision < state.compact_revision {
-        return Err(ApiError::Compacted);
-    }
-    if revision > state.revision {
-        return Err(ApiError::FutureRevision);
-    }
-    let revision = if revision == 0 { state.revision } else { revision };
+    let revision = hashed_revision(revision, state.compact_revision, state.revision)?;
     // The hash depends only on these two revisions.
     let is_reusable = |last: &CompactionHash| {
         (last.revision, last.compact_revision) == (revision, state.compact_revision)
@@ -129,68 +153,9 @@ fn compute(state: &StoreState, revision: i64) -> Result<CompactionHash, ApiError
     let mut hasher = KeyHasher::new(state.compact_revision, revision);
     let changes = state.log.iter_from(Revision::default());
     for change in changes.take_while(|change| change.revision().main <= revision) {
-        let is_old = change.revision().main <= state.compact_revision;
-        // Changes that a compaction has yet to remove are skipped, so that the hash does not depend
-        // on the progress of the removal.
-        if !is_old || state.survives(&change, state.compact_revision) {
-            hasher.feed(&change, || state.is_newest_at(&change, revision));
-        }
+        hasher.feed_surviving(&change, |up_to| state.is_newest_at(&change, up_to));
     }
     let hash = hasher.finish();
     *lock_last_hash() = Some(hash);
     Ok(hash)
-}
-
-/// Multiplies a CRC-32C by x^(8 * bytes). XORing the result with the checksum of `bytes` more bytes
-/// gives the checksum of the concatenation. The `crc32c` crate does this by squaring matrices,
-/// which is slower than reading the bytes. `bytes` must be below 2^32, as the size of a row is.
-fn shifted(checksum: u32, bytes: usize) -> u32 {
-    /// x^(8 * digit * 256^place), by place and digit. Polynomials are bit-reflected, so 1 is bit 31
-    /// and x^8 is bit 23.
-    static POWERS: [[u32; 256]; 4] = {
-        let mut powers = [[1 << 31; 256]; 4];
-        let mut unit = 1 << 23;
-        let mut at = 0;
-        while at < 4 * 256 {
-            let place = at / 256;
-            let digit = at % 256;
-            let next = product(powers[place][digit], unit);
-            if digit < 255 {
-                powers[place][digit + 1] = next;
-            } else {
-                // This is the power for digit 1 of the next place.
-                unit = next;
-            }
-            at += 1;
-        }
-        powers
-    };
-    let digits = POWERS.iter().zip(bytes.to_le_bytes()).filter(|(_, digit)| *digit > 0);
-    digits.fold(checksum, |sum, (powers, digit)| product(sum, powers[usize::from(digit)]))
-}
-
-/// Multiplies two polynomials modulo the CRC-32C polynomial, which is 0x82F63B78 when reflected.
-const fn product(left: u32, mut right: u32) -> u32 {
-    let mut sum = 0;
-    let mut bit = u32::BITS;
-    while bit > 0 {
-        bit -= 1;
-        sum ^= right * (left >> bit & 1);
-        right = (right >> 1) ^ (0x82F6_3B78 * (right & 1));
-    }
-    sum
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn a_checksum_continues_as_if_the_row_was_read() {
-        for len in [0, 1, 2, 3, 255, 4_096, 5_001, 1_500_000] {
-            let row: Vec<u8> = (0..len).map(|at: usize| (at * 31 + at / 7) as u8).collect();
-            for before in [0, 1, 0xDEAD_BEEF] {
-                let continued = super::shifted(before, len) ^ crc32c::crc32c(&row);
-                assert_eq!(continued, crc32c::crc32c_append(before, &row), "{len}");
-            }
-        }
-    }
 }

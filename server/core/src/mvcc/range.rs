@@ -5,100 +5,13 @@ use std::borrow::Cow;
 
 use super::change::Change;
 use super::keys::KeyRange;
+use super::ranking::Sort;
 use super::state::StoreState;
 use crate::api::ApiError;
 use crate::api::check::has_revision_filter;
 use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
-use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::proto::mvccpb::KeyValue;
-
-/// How a request wants its keys ordered.
-#[derive(Clone, Copy)]
-struct Sort {
-    order: SortOrder,
-    target: SortTarget,
-}
-
-impl Sort {
-    fn of(request: &pb::RangeRequest) -> Result<Sort, ApiError> {
-        let order = SortOrder::try_from(request.sort_order);
-        let target = SortTarget::try_from(request.sort_target);
-        let (Ok(order), Ok(target)) = (order, target) else {
-            return Err(ApiError::InvalidSortOption);
-        };
-        Ok(Sort { order, target })
-    }
-
-    /// Whether `limit` applies before sorting. For compatibility with etcd, it also does when there
-    /// is a sort target but no order; only the resulting page is sorted then.
-    fn limits_first(self) -> bool {
-        self.order == SortOrder::None || self.is_by_key_ascending()
-    }
-
-    /// Whether the index already yields the keys in the requested order.
-    fn is_by_key_ascending(self) -> bool {
-        self.target == SortTarget::Key && self.order != SortOrder::Descend
-    }
-
-    /// Sorts `found`, which must be in key order. Ties keep that order. Only the first `wanted`
-    /// items are guaranteed to be sorted.
-    fn apply(
-        self,
-        state: &StoreState,
-        found: &mut Vec<&Change>,
-        wanted: usize,
-        units: &mut u64,
-    ) -> Result<(), ApiError> {
-        match self.target {
-            _ if self.is_by_key_ascending() => {}
-            // Only a descending order reaches this arm. Keys are unique, so there are no ties.
-            SortTarget::Key => self.sort_by_fields(found, wanted, |put| (put.key(), put.key())),
-            SortTarget::Version => {
-                self.sort_by_fields(found, wanted, |put| (put.head().version, put.key()))
-            }
-            SortTarget::Create => {
-                self.sort_by_fields(found, wanted, |put| (put.head().create_revision, put.key()))
-            }
-            SortTarget::Mod => {
-                self.sort_by_fields(found, wanted, |put| (put.head().mod_revision, put.key()))
-            }
-            SortTarget::Value => {
-                let read = found.iter().map(|put| Ok((state.read(put, units)?.value, *put)));
-                let mut read = read.collect::<Result<Vec<_>, ApiError>>()?;
-                self.sort_by_fields(&mut read, wanted, |(value, put)| (value.clone(), put.key()));
-                *found = read.into_iter().map(|(_, change)| change).collect();
-            }
-        }
-        Ok(())
-    }
-
-    /// Moves the first `wanted` items of the order to the front, sorted. `fields` gives an item's
-    /// sort target and its key. The key breaks ties, and ascends even if the order descends.
-    fn sort_by_fields<'k, T, F: Ord>(
-        self,
-        found: &mut [T],
-        wanted: usize,
-        fields: impl Fn(&T) -> (F, &'k [u8]),
-    ) {
-        let compare = |a: &T, b: &T| {
-            let (a, a_key) = fields(a);
-            let (b, b_key) = fields(b);
-            let by_target = if self.order == SortOrder::Descend { b.cmp(&a) } else { a.cmp(&b) };
-            by_target.then_with(|| a_key.cmp(b_key))
-        };
-        if wanted >= found.len() {
-            found.sort_by(compare);
-        } else if wanted == 1 {
-            // Locks and elections want one key of many.
-            let first = (0..found.len()).min_by(|a, b| compare(&found[*a], &found[*b]));
-            found.swap(0, first.expect("there are more than are wanted"));
-        } else {
-            let (first, ..) = found.select_nth_unstable_by(wanted, compare);
-            first.sort_by(compare);
-        }
-    }
-}
 
 /// Whether a put is within the request's bounds on revisions. A bound of 0 means none.
 fn passes_filters(request: &pb::RangeRequest, change: &Change) -> bool {
@@ -154,24 +67,21 @@ pub(super) fn range(
 
     let limit = if request.limit > 0 { request.limit as usize } else { usize::MAX };
     let fetched_max = fetched_max(request);
-    let fetched: Vec<_> = state.live_range(range, revision, units).take(fetched_max).collect();
-    let mut found: Vec<&Change> = fetched.iter().map(|change| &**change).collect();
-    response.count = found.len() as i64;
+    // As in etcd, filters, sorting and the limit apply after the keys are counted.
+    let (mut visited, mut fetched) = (0, 0);
+    let puts = state.live_range(range, revision, &mut visited).take(fetched_max);
+    let is_filtered = has_revision_filter(request);
+    let puts =
+        puts.inspect(|_| fetched += 1).filter(|put| !is_filtered || passes_filters(request, put));
+    let found;
+    (found, response.more) = sort.first(state, puts, limit, units)?;
+    *units += visited;
+    response.count = fetched as i64;
     // If the walk stopped early, the census supplies the total.
-    if found.len() == fetched_max && counting == Counting::Range {
+    if fetched == fetched_max && counting == Counting::Range {
         let count = state.count(range, revision);
         *units += count.visited;
         response.count = count.live as i64;
-    }
-
-    // As in etcd, filters, sorting and the limit apply after the keys are counted.
-    if has_revision_filter(request) {
-        found.retain(|change| passes_filters(request, change));
-    }
-    sort.apply(state, &mut found, limit, units)?;
-    if found.len() > limit {
-        found.truncate(limit);
-        response.more = true;
     }
     let is_miscounted = response.more && state.defect.is(Defect::RangeCountLimited);
     if counting == Counting::Chunk || is_miscounted {
@@ -179,7 +89,7 @@ pub(super) fn range(
     }
     response.kvs.reserve_exact(found.len());
     for change in found {
-        response.kvs.push(kv_for(state, request, change, units)?);
+        response.kvs.push(kv_for(state, request, &change, units)?);
     }
     Ok(response)
 }

@@ -33,6 +33,30 @@ pub enum RestoreError {
     Value(Revision),
 }
 
+/// Decodes the row that follows the one of the revision `last`, and advances `last`.
+pub(super) fn next_change(
+    last: &mut Revision,
+    key: &[u8],
+    row: &[u8],
+) -> Result<Change, RestoreError> {
+    let stamp = next_stamp(last, key)?;
+    Change::of_row(stamp, row).map_err(|_| RestoreError::Value(stamp.revision()))
+}
+
+/// Like `next_change`, for only the row's key.
+pub(super) fn next_stamp(last: &mut Revision, key: &[u8]) -> Result<Stamp, RestoreError> {
+    let (revision, is_delete) =
+        Revision::from_bucket_key(key).ok_or(RestoreError::Key(key.len()))?;
+    if revision <= *last {
+        return Err(RestoreError::Order { found: revision, last: *last });
+    }
+    if revision.main > Revision::LOADED_MAX || !(0..=Stamp::SUB_MAX).contains(&revision.sub) {
+        return Err(RestoreError::TooHigh(revision));
+    }
+    *last = revision;
+    Ok(Stamp::new(revision, is_delete))
+}
+
 /// A store builder. Add all pairs of the bucket in order, then call `finish`.
 pub struct Restore {
     store: Store,
@@ -80,19 +104,9 @@ impl Restore {
     /// If the key is no revision, is too high or is not above the last one, or the value is not a
     /// `KeyValue`.
     pub fn pair(&mut self, key: &[u8], row: Bytes) -> Result<(), RestoreError> {
-        let (revision, is_delete) =
-            Revision::from_bucket_key(key).ok_or(RestoreError::Key(key.len()))?;
-        if revision <= self.last {
-            return Err(RestoreError::Order { found: revision, last: self.last });
-        }
-        if revision.main > Revision::LOADED_MAX || !(0..=Stamp::SUB_MAX).contains(&revision.sub) {
-            return Err(RestoreError::TooHigh(revision));
-        }
-        self.last = revision;
-        let change = Change::of_row(Stamp::new(revision, is_delete), row);
-        let change = change.map_err(|_| RestoreError::Value(revision))?;
+        let change = next_change(&mut self.last, key, &row)?;
         // Planted defect: a tombstone is dropped if its key's earlier versions were compacted.
-        if is_delete
+        if change.is_delete()
             && self.store.defect().is(Defect::MvccRestoreDropTombstone)
             && self.store.state.keys.get(change.key()).is_none()
         {

@@ -90,4 +90,11 @@ impl Stamp {
     pub fn is_delete(self) -> bool {
         self.rest & 1 == 1
     }
+
+    /// The key of the change's row in the `key` bucket: a buffer, and how much of it is used.
+    pub fn bucket_key(self) -> ([u8; Revision::BUCKET_KEY_LEN + 1], usize) {
+        let mut key = [TOMBSTONE_MARK[0]; Revision::BUCKET_KEY_LEN + 1];
+        key[..Revision::BUCKET_KEY_LEN].copy_from_slice(&self.revision().bucket_key());
+        (key, Revision::BUCKET_KEY_LEN + usize::from(self.is_delete()))
+    }
 }

@@ -19,7 +19,7 @@ use crate::api::ApiError;
 use crate::planted::Planted;
 use crate::proto::etcdserverpb as pb;
 use crate::proto::mvccpb::KeyValue;
-use crate::stored::Places;
+use crate::stored::{Places, ReadError};
 
 /// The compacted revision before the first compaction, as in etcd.
 pub(super) const NEVER_COMPACTED: i64 = -1;
@@ -79,15 +79,37 @@ impl StoreState {
     /// will find the `read_failure`, and stop.
     #[inline]
     pub fn read(&self, change: &Change, units: &mut u64) -> Result<KeyValue, ApiError> {
-        let loaded = change.load().map_err(|error| {
+        let loaded = change.load().map(|loaded| (loaded.kv, loaded.is_from_file));
+        self.account(change, loaded, units)
+    }
+
+    /// Like `read`, but only shows the value to `look`.
+    pub fn inspect<T>(
+        &self,
+        change: &Change,
+        units: &mut u64,
+        look: impl FnOnce(&[u8]) -> T,
+    ) -> Result<T, ApiError> {
+        self.account(change, change.inspect(look), units)
+    }
+
+    /// Notes the failure of a read, or its cost if it went to the file.
+    #[inline]
+    fn account<T>(
+        &self,
+        change: &Change,
+        read: Result<(T, bool), ReadError>,
+        units: &mut u64,
+    ) -> Result<T, ApiError> {
+        let (result, is_from_file) = read.map_err(|error| {
             let revision = change.revision().main;
             self.read_failure.get_or_init(|| format!("revision {revision}: {error}"));
             ApiError::Stopped
         })?;
-        if loaded.is_from_file {
+        if is_from_file {
             *units += FILE_READ_UNITS;
         }
-        Ok(loaded.kv)
+        Ok(result)
     }
 
     /// The current version of `key`, if the key exists.
@@ -148,17 +170,6 @@ impl StoreState {
             return Err(ApiError::Compacted);
         }
         Ok(revision)
-    }
-
-    /// Whether `change` is what remains of its key after a compaction at `revision`: the key's
-    /// newest change up to there, unless that is an older tombstone. A tombstone of exactly
-    /// `revision` stays for watchers that start there.
-    ///
-    /// For those watchers, the log also keeps a change that a later one of the same `revision` has
-    /// replaced. Such a change does not count as surviving.
-    pub fn survives(&self, change: &Change, revision: i64) -> bool {
-        let is_visible = !change.is_delete() || change.revision().main == revision;
-        is_visible && self.is_newest_at(change, revision)
     }
 
     /// Whether no change of the same key follows `change` up to `revision`.

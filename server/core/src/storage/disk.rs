@@ -152,6 +152,11 @@ pub trait File: fmt::Debug + Send {
         None
     }
 
+    /// As `Reader::view`.
+    fn view(&self, _offset: u64, _len: usize) -> Option<&[u8]> {
+        None
+    }
+
     /// A handle for reads on other threads, if that is supported. Otherwise all values are kept in
     /// memory.
     fn reader(&self) -> Option<Box<dyn Reader>> {

@@ -45,7 +45,7 @@ pub fn encode(mark: &SnapshotMark, members: &MembersImage) -> Vec<u8> {
     let data = Some(members.to_json());
     let snapshot = raftpb::Snapshot { data, metadata: Some(metadata) };
     let data = Bytes::from(snapshot.encode_to_vec());
-    walpb::SnapFile { crc: Some(crc32c::crc32c(&data)), data: Some(data) }.encode_to_vec()
+    walpb::SnapFile { crc: Some(crate::crc::of(&data)), data: Some(data) }.encode_to_vec()
 }
 
 /// Reads a `.snap` file: the snapshot's position, and the JSON of its v2 store.
@@ -61,7 +61,7 @@ pub fn decode(bytes: &[u8]) -> Result<(SnapshotMark, Bytes), SnapError> {
     if crc == 0 || data.is_empty() {
         return Err(SnapError::Empty);
     }
-    if crc != crc32c::crc32c(&data) {
+    if crc != crate::crc::of(&data) {
         return Err(SnapError::Checksum);
     }
     let snapshot = raftpb::Snapshot::decode(data)?;

@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use super::{ReadError, Reader};
+use crate::crc;
 
 /// How many bytes a scrub reads at a time, which is few enough to stay in the CPU's cache.
 const SCRUBBED_BYTES: usize = 256 << 10;
@@ -92,8 +93,13 @@ impl Checksums {
     ///
     /// If the bytes are not those that were written.
     pub fn verify(&self, id: u64, bytes: &[u8]) -> Result<(), DamagedPage> {
-        let checksum = crc32c::crc32c(bytes);
+        let checksum = crc::of(bytes);
         if checksum == self.get(id).crc { Ok(()) } else { Err(DamagedPage { id, checksum }) }
+    }
+
+    /// The checksum that `verify` expects of a page.
+    pub fn of_page(&self, id: u64) -> u32 {
+        self.get(id).crc
     }
 
     /// The pages from `first` on that hold about `bytes` bytes. The run goes past the page `end`,
@@ -128,7 +134,7 @@ impl Checksums {
     }
 
     fn checksum_of(&self, bytes: &[u8]) -> PageChecksum {
-        PageChecksum { crc: crc32c::crc32c(bytes), pages: (bytes.len() / self.page_bytes) as u32 }
+        PageChecksum { crc: crc::of(bytes), pages: (bytes.len() / self.page_bytes) as u32 }
     }
 
     fn insert(&mut self, id: u64, page: PageChecksum) {
@@ -174,7 +180,6 @@ impl SharedChecksums {
     /// Reads all pages of the newest state from `file`, and returns the first that is damaged.
     /// Commits go on meanwhile. They compare the pages that they replace themselves.
     pub(super) fn scrub(&self, file: &dyn Reader) -> Result<Option<DamagedPage>, ReadError> {
-        let mut buffer = Vec::new();
         let mut next = 0;
         loop {
             let checksums = self.read();
@@ -185,9 +190,9 @@ impl SharedChecksums {
             let run = checksums.run(first, end, SCRUBBED_BYTES);
             next = run.end;
             let offset = first * checksums.page_bytes as u64;
-            buffer.resize((next - first) as usize * checksums.page_bytes, 0);
-            file.read_exact_at(offset, &mut buffer).map_err(|it| ReadError::Io(offset, it))?;
-            if let Err(page) = checksums.verify_run(run, &buffer) {
+            let len = (next - first) as usize * checksums.page_bytes;
+            let bytes = file.borrow(offset, len).map_err(|it| ReadError::Io(offset, it))?;
+            if let Err(page) = checksums.verify_run(run, &bytes) {
                 return Ok(Some(page));
             }
         }

@@ -1,14 +1,14 @@
 //! The stored rows that are in memory, because a pin or a response holds them.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use super::RowId;
+use crate::table::Table;
 
 /// Clones share the copies. The lock is never held while the disk is read.
 #[derive(Clone, Default)]
-pub(super) struct Copies(Arc<Mutex<BTreeMap<RowId, Weak<RowCopy>>>>);
+pub(super) struct Copies(Arc<Mutex<Table<RowId, Weak<RowCopy>>>>);
 
 /// The bytes of a row, shared by all its readers. Dropping it removes the row from `Copies`.
 pub(super) struct RowCopy {
@@ -29,7 +29,7 @@ impl Copies {
     /// it may be pinned.
     pub(super) fn add(&self, id: RowId, bytes: Vec<u8>) -> Arc<RowCopy> {
         let mut copies = self.lock();
-        let known = copies.entry(id).or_default();
+        let known = copies.entry(id);
         known.upgrade().unwrap_or_else(|| {
             let copy = Arc::new(RowCopy { id, bytes, owner: self.clone() });
             *known = Arc::downgrade(&copy);
@@ -37,7 +37,7 @@ impl Copies {
         })
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<RowId, Weak<RowCopy>>> {
+    fn lock(&self) -> MutexGuard<'_, Table<RowId, Weak<RowCopy>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -47,9 +47,7 @@ impl Drop for RowCopy {
         let mut copies = self.owner.lock();
         // Another thread may have added a new copy of the row since the last reference to this one
         // was dropped. That copy must stay.
-        if copies.get(&self.id).is_some_and(|copy| copy.strong_count() == 0) {
-            copies.remove(&self.id);
-        }
+        copies.remove_if(&self.id, |copy| copy.strong_count() == 0);
     }
 }
 

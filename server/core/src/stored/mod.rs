@@ -6,8 +6,7 @@
 //! which succeeds only if the page cache has them, and otherwise leaves the reading to a worker.
 //!
 //! All readers of a row share one copy of it. A value is therefore in memory only once, however
-//! many slow clients have it in a pending response. Only a read of a single small row makes a
-//! private copy.
+//! many slow clients have it in a pending response. Only small rows are copied for each reader.
 
 mod checksums;
 mod copies;
@@ -16,6 +15,7 @@ mod places;
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::{fmt, io};
@@ -25,6 +25,9 @@ use bytes::Bytes;
 pub use self::checksums::{ChecksumUpdate, Checksums, DamagedPage, SharedChecksums};
 use self::copies::{Held, RowCopy};
 pub use self::places::{Era, Placed, Places, Removed};
+
+/// A row up to this size is not shared, because sharing it takes about as much memory as a copy.
+const PRIVATE_BYTES_MAX: usize = 256;
 
 /// The main and the sub revision of a row.
 pub type RowId = [u64; 2];
@@ -38,9 +41,28 @@ pub trait Reader: fmt::Debug + Send + Sync {
     /// If the disk fails, or the file ends first.
     fn read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
 
-    /// Fills `buffer` if that needs no disk I/O, like `preadv2` with `RWF_NOWAIT`. Returns whether
-    /// it did.
-    fn read_cached(&self, offset: u64, buffer: &mut [u8]) -> bool;
+    /// Like `borrow`, if that needs no disk I/O, as with `preadv2` and `RWF_NOWAIT`.
+    fn read_cached(&self, offset: u64, len: usize) -> Option<Cow<'_, [u8]>>;
+
+    /// The bytes themselves, if the file is mapped there. Using them may block on the disk. They
+    /// must be within the file, and must not be written meanwhile.
+    fn view(&self, _offset: u64, _len: usize) -> Option<&[u8]> {
+        None
+    }
+
+    /// Borrows `len` bytes with `view`, or else reads them.
+    ///
+    /// # Errors
+    ///
+    /// As `read_exact_at`.
+    fn borrow(&self, offset: u64, len: usize) -> io::Result<Cow<'_, [u8]>> {
+        if let Some(bytes) = self.view(offset, len) {
+            return Ok(Cow::Borrowed(bytes));
+        }
+        let mut bytes = vec![0; len];
+        self.read_exact_at(offset, &mut bytes)?;
+        Ok(Cow::Owned(bytes))
+    }
 }
 
 /// A row that the database has committed cannot be read back.
@@ -90,9 +112,27 @@ impl StoredRow {
         let is_from_file = in_memory.is_none();
         let copy = match in_memory {
             Some(copy) => copy,
-            None => self.copy()?,
+            None => {
+                let bytes = self.places.read(self, |bytes| bytes.into_owned())?;
+                if self.size_bytes <= PRIVATE_BYTES_MAX {
+                    return Ok(RowRead { bytes: bytes.into(), is_from_file });
+                }
+                self.places.copies().add(self.id, bytes)
+            }
         };
         Ok(RowRead { bytes: Bytes::from_owner(Held(copy)), is_from_file })
+    }
+
+    /// Shows the row to `look` without keeping a copy. Also returns whether it had to be read.
+    ///
+    /// # Errors
+    ///
+    /// As `read`.
+    pub fn inspect<T>(&self, look: impl FnOnce(&[u8]) -> T) -> Result<(T, bool), ReadError> {
+        match self.places.copies().get(self.id) {
+            Some(copy) => Ok((look(Held(copy).as_ref()), false)),
+            None => Ok((self.places.read(self, |bytes| look(&bytes))?, true)),
+        }
     }
 
     /// Reads a private copy of the row, or returns `None` if that would block or fails.
@@ -105,7 +145,7 @@ impl StoredRow {
         let copies = self.places.copies();
         match copies.get(self.id) {
             Some(copy) => Ok(copy),
-            None => Ok(copies.add(self.id, self.places.read(self)?)),
+            None => Ok(copies.add(self.id, self.places.read(self, |bytes| bytes.into_owned())?)),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A map from rows to their offsets in a file, which takes about six bytes for each row.
+//! A map from rows to their offsets in a file, which takes about seven bytes for each row.
 //!
 //! Consecutive rows form a block, which has three varints for each row: its main revision, its sub
 //! revision and its offset. Each number is XORed with that of the row before, or with 0 in a
@@ -8,17 +8,18 @@ use std::collections::BTreeMap;
 use std::iter::from_fn;
 use std::ops::Bound::{Excluded, Unbounded};
 
-use prost::encoding::{decode_varint, encode_varint};
+use prost::encoding::encode_varint;
 
 use super::RowId;
+use crate::varint;
 
 /// The most rows in a block. Larger blocks take less memory for each row, but a lookup decodes half
 /// a block on average.
-const BLOCK_ROWS: usize = 48;
+const BLOCK_ROWS: usize = 24;
 /// Enough for a usual row, so that encoding a block rarely reallocates.
 const ROW_BYTES_USUAL: usize = 8;
 /// The most changes that are applied to a decoded block before it is split and encoded again.
-const CHANGES_MAX: usize = 16 * BLOCK_ROWS;
+const CHANGES_MAX: usize = 32 * BLOCK_ROWS;
 
 #[derive(Default)]
 pub(super) struct Offsets {
@@ -76,7 +77,7 @@ fn decode(mut block: &[u8]) -> impl Iterator<Item = (RowId, u64)> {
             return None;
         }
         for last in &mut last {
-            *last ^= decode_varint(&mut block).expect("a row has three numbers");
+            *last ^= varint::take(&mut block);
         }
         let [main, sub, offset] = last;
         Some(([main, sub], offset))

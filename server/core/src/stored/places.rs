@@ -6,9 +6,11 @@
 //! A **view** (`mvcc::View`) shows the store as it was when the view was taken, so it must still be
 //! able to read the rows that a later compaction removes. The views that are taken between two
 //! compactions share an **era**. A row that is removed while earlier eras are in use is handed to
-//! those that can read it, and the database keeps the row's page until they end.
+//! those that can read it, as a copy, or else in its page, which the database keeps until they end.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::io::ErrorKind::WouldBlock;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockWriteGuard, Weak};
 use std::{fmt, io};
 
@@ -17,6 +19,7 @@ use bytes::Bytes;
 use super::copies::Copies;
 use super::offsets::Offsets;
 use super::{DamagedPage, ReadError, Reader, RowId, SharedChecksums, StoredRow};
+use crate::crc;
 
 /// The rows of one database. Clones share them.
 #[derive(Clone)]
@@ -105,19 +108,20 @@ impl Table {
         self.removed.iter().filter_map(Weak::upgrade).find_map(|rows| rows.0.get(&id).cloned())
     }
 
-    fn read(
+    /// Gets a row's bytes from its file with `read`, verifies them, and passes them to `take`.
+    fn read<T>(
         &self,
         row: &StoredRow,
-        read: impl FnOnce(&dyn Reader, u64, &mut [u8]) -> io::Result<()>,
-    ) -> Result<Vec<u8>, ReadError> {
+        read: impl FnOnce(&dyn Reader, u64) -> io::Result<Cow<'_, [u8]>>,
+        take: impl FnOnce(Cow<'_, [u8]>) -> T,
+    ) -> Result<T, ReadError> {
         let (file, offset) = match self.find(row.id).ok_or(ReadError::Missing)? {
             Place::File(file, offset) => (file, offset),
-            Place::Inline(bytes) => return Ok(bytes.into()),
+            Place::Inline(bytes) => return Ok(take(Cow::Borrowed(&bytes))),
         };
-        let mut bytes = vec![0; row.size_bytes];
-        read(&*file, offset, &mut bytes).map_err(|error| ReadError::Io(offset, error))?;
-        if crc32c::crc32c(&bytes) == row.checksum {
-            Ok(bytes)
+        let bytes = read(&*file, offset).map_err(|error| ReadError::Io(offset, error))?;
+        if crc::of(&bytes) == row.checksum {
+            Ok(take(bytes))
         } else {
             Err(ReadError::Changed(offset))
         }
@@ -165,20 +169,26 @@ impl Places {
         *table = moved;
     }
 
-    /// Forgets rows that the next commit removes. Earlier eras that are still in use keep the
-    /// rows' locations, and the result is a weak reference to those. Until it has expired, the
-    /// caller must not reuse the rows' pages.
-    pub fn remove(&self, ids: &[RowId]) -> Weak<Removed> {
+    /// Forgets rows that the next commit removes. If earlier eras are still in use, they keep the
+    /// rows that `copy` gives them, or else the rows' locations. The result is a weak reference to
+    /// those. Until it has expired, the caller must not reuse the pages of rows that it has not
+    /// copied.
+    pub fn remove(
+        &self,
+        ids: &[RowId],
+        copy: impl FnOnce() -> Option<Vec<(RowId, Bytes)>>,
+    ) -> Weak<Removed> {
         // The newest era began with the compaction, so its views cannot read the removed rows.
         let mut eras: Vec<_> =
             lock(&self.0.eras).iter().rev().skip(1).flat_map(Weak::upgrade).collect();
         // Otherwise one stalled client would keep the pages of all later commits.
         eras.retain(|era| ids.iter().any(|id| era.may_read(*id)));
+        let copies = if eras.is_empty() { Some(Vec::new()) } else { copy() };
         let mut table = self.table_mut();
-        let mut kept = BTreeMap::new();
-        if !eras.is_empty() {
-            kept.extend(ids.iter().filter_map(|id| Some((*id, table.find(*id)?))));
-        }
+        let kept = match copies {
+            Some(copies) => copies.into_iter().map(|(id, row)| (id, Place::Inline(row))).collect(),
+            None => ids.iter().filter_map(|id| Some((*id, table.find(*id)?))).collect(),
+        };
         let removed = Arc::new(Removed(kept));
         for era in &eras {
             lock(&era.removed).push(Arc::clone(&removed));
@@ -227,22 +237,24 @@ impl Places {
     }
 
     /// Reads a row, and blocks on the lock or the disk if necessary.
-    pub(super) fn read(&self, row: &StoredRow) -> Result<Vec<u8>, ReadError> {
+    pub(super) fn read<T>(
+        &self,
+        row: &StoredRow,
+        take: impl FnOnce(Cow<'_, [u8]>) -> T,
+    ) -> Result<T, ReadError> {
         let table = self.0.table.read().unwrap_or_else(PoisonError::into_inner);
-        table.read(row, |file, offset, bytes| file.read_exact_at(offset, bytes))
+        table.read(row, |file, offset| file.borrow(offset, row.size_bytes), take)
     }
 
     /// Reads a row unless that would wait, for the disk or for the database worker. A failure
     /// also gives `None`: the blocking read that follows reports it.
     pub(super) fn read_cached(&self, row: &StoredRow) -> Option<Vec<u8>> {
         let table = self.0.table.try_read().ok()?;
-        let bytes = table.read(row, |file, offset, bytes| {
-            if file.read_cached(offset, bytes) {
-                Ok(())
-            } else {
-                Err(io::ErrorKind::WouldBlock.into())
-            }
-        });
+        let bytes = table.read(
+            row,
+            |file, offset| file.read_cached(offset, row.size_bytes).ok_or(WouldBlock.into()),
+            |bytes| bytes.into_owned(),
+        );
         bytes.ok()
     }
 

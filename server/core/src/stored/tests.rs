@@ -17,8 +17,8 @@ impl Reader for HalfCached {
         io::Read::read_exact(&mut &self.0[offset as usize..], buffer)
     }
 
-    fn read_cached(&self, offset: u64, buffer: &mut [u8]) -> bool {
-        (offset as usize) < self.0.len() / 2 && self.read_exact_at(offset, buffer).is_ok()
+    fn read_cached(&self, offset: u64, len: usize) -> Option<Cow<'_, [u8]>> {
+        self.borrow(offset, len).ok().filter(|_| (offset as usize) < self.0.len() / 2)
     }
 }
 
@@ -31,7 +31,7 @@ fn no_pages() -> SharedChecksums {
 fn row_at(offset: u64) -> StoredRow {
     let places = Places::new(Box::new(HalfCached(b"row.raw.row.r")), no_pages());
     places.place([Placed { id: ID, offset: Some(offset), row: b"row" }].into_iter());
-    StoredRow { places, id: ID, size_bytes: 3, checksum: crc32c::crc32c(b"row") }
+    StoredRow { places, id: ID, size_bytes: 3, checksum: crate::crc::of(b"row") }
 }
 
 fn is_in_memory(row: &StoredRow) -> bool {
@@ -56,13 +56,16 @@ fn a_row_is_in_memory_while_it_is_pinned() {
 
 #[test]
 fn readers_share_one_copy_for_as_long_as_any_holds_it() {
-    let row = row_at(8);
+    const LONG: usize = PRIVATE_BYTES_MAX + 1;
+    let places = Places::new(Box::new(HalfCached(&[7; 2 * LONG])), no_pages());
+    places.place([Placed { id: ID, offset: Some(LONG as u64), row: &[] }].into_iter());
+    let row = StoredRow { places, id: ID, size_bytes: LONG, checksum: crate::crc::of(&[7; LONG]) };
     let first = row.read().unwrap().bytes.slice(1..);
     assert_eq!(row.read().unwrap().bytes[1..].as_ptr(), first.as_ptr());
     drop(row.places.copies().add(ID, b"row".into()));
     assert!(Pins::default().try_add(&row, 0), "a second read has not displaced the copy");
     drop(first);
-    assert!(!Pins::default().try_add(&row, 3), "only the disk has it");
+    assert!(!Pins::default().try_add(&row, LONG), "only the disk has it");
 }
 
 #[test]
@@ -80,7 +83,7 @@ fn only_a_worker_waits_for_the_disk_and_learns_of_errors() {
 fn a_removed_row_stays_in_its_file_until_all_earlier_eras_end() {
     let row = row_at(0);
     let [oldest, older, _current] = [(); 3].map(|()| row.places.begin_era());
-    let removed = row.places.remove(&[ID]);
+    let removed = row.places.remove(&[ID], || None);
     row.places.move_to(Box::new(HalfCached(b"another file")), no_pages(), std::iter::empty());
     drop(older);
     assert_eq!(row.read().unwrap().bytes, "row");
@@ -94,7 +97,8 @@ fn an_earlier_era_keeps_only_the_commits_that_remove_its_own_rows() {
     let row = row_at(0);
     let earlier = row.places.begin_era();
     let _current = earlier.next(ID[0]);
-    let kept = [&[][..], &[[ID[0] + 1, 0]], &[ID]].map(|ids| row.places.remove(ids).strong_count());
+    let kept = [&[][..], &[[ID[0] + 1, 0]], &[ID]]
+        .map(|ids| row.places.remove(ids, || None).strong_count());
     assert_eq!(kept, [0, 0, 1]);
 }
 

@@ -166,6 +166,7 @@ struct Restore {
 /// Parses the command line and runs the command.
 pub fn run() -> ExitCode {
     crate::ignore_signals();
+    crate::storage::prepare();
     let matches = with_go_syntax(Arguments::command()).try_get_matches();
     let printed = match matches.and_then(|matches| Arguments::from_arg_matches(&matches)) {
         Ok(arguments) => arguments.run(),

@@ -11,8 +11,8 @@ use detcd::proto::mvccpb::{Event, KeyValue};
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 
-/// Values of at least this size are sent from the member's buffers without copying, except within
-/// watch events. A smaller value is copied into its part, so that parts do not become tiny.
+/// Values of at least this size are sent from the member's buffers without copying.
+/// A smaller value is copied into its part, so that parts do not become tiny.
 pub(super) const SHARED_BYTES: usize = 4 << 10;
 
 /// A part ends once it has this size.
@@ -222,9 +222,13 @@ impl Element for Event {
         self.encoded_len()
     }
 
-    fn write(self, part: &mut Vec<u8>, _: &mut Vec<u8>) -> Option<Bytes> {
+    /// Only the last pair of the event can have its value returned.
+    fn write(mut self, part: &mut Vec<u8>, tail: &mut Vec<u8>) -> Option<Bytes> {
+        let last = self.prev_kv.take().map(|kv| (3, kv)).or_else(|| Some((2, self.kv.take()?)));
         self.encode_raw(part);
-        None
+        let (tag, kv) = last?;
+        write_field_head(tag, kv.length(), part);
+        kv.write(part, tail)
     }
 }
 

@@ -297,6 +297,9 @@ pub struct LogStats {
     pub base: u64,
     /// Its last index.
     pub last: u64,
+    /// The size of its entries.
+    #[serde(default)]
+    pub bytes: u64,
     /// The last index that was applied.
     pub applied: u64,
     /// The consistent index of the on-disk database.

@@ -119,9 +119,7 @@ impl WalReader {
         let bytes = disk.peek_inode(inode, begins, length).filter(|bytes| !bytes.is_empty())?;
         let record = walpb::Record::decode(&*bytes).ok()?;
         // A `CRC` record has no data. It carries the running checksum over to a new segment.
-        if record.r#type() != CRC
-            && record.crc() != crc32c::crc32c_append(self.chain, record.data())
-        {
+        if record.r#type() != CRC && record.crc() != detcd::crc::append(self.chain, record.data()) {
             return None;
         }
         self.chain = record.crc();

@@ -34,6 +34,10 @@ pub(in crate::member) struct RaftLog {
     base_index: u64,
     base_term: u64,
     entries: VecDeque<LogEntry>,
+    /// The size of the entries' data.
+    bytes: u64,
+    /// The size of all entries that it has ever had.
+    appended_bytes: u64,
     /// In a `RefCell` because `Storage::snapshot` takes `&self`.
     exchange: RefCell<Exchange>,
 }
@@ -49,7 +53,10 @@ impl RaftLog {
         for (entry, index) in entries.iter().zip(base.index + 1..) {
             assert_eq!(entry.index, index, "the log follows its base and has no gaps");
         }
+        let bytes = size_of_all(&entries);
         RaftLog {
+            bytes,
+            appended_bytes: bytes,
             hard_state,
             conf_state,
             base_index: base.index,
@@ -83,7 +90,12 @@ impl RaftLog {
         let Some(first) = entries.first() else { return };
         assert!(first.index > self.base_index, "entry {} is above the base", first.index);
         assert!(first.index <= self.last() + 1, "no gap before {}", first.index);
-        self.entries.truncate((first.index - self.base_index) as usize - 1);
+        let kept = (first.index - self.base_index) as usize - 1;
+        self.bytes -= size_of_all(self.entries.range(kept..));
+        self.entries.truncate(kept);
+        let bytes = size_of_all(entries);
+        self.bytes += bytes;
+        self.appended_bytes += bytes;
         self.entries.extend(entries.iter().cloned());
         let last = self.entries.back().map(|last| last.index);
         assert_eq!(last, Some(self.last()), "appended entries are consecutive");
@@ -100,13 +112,39 @@ impl RaftLog {
         self.entries.iter().skip(index.saturating_sub(self.base_index) as usize)
     }
 
+    /// The size of the entries' data.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// The size of all entries that it has ever had.
+    pub fn appended_bytes(&self) -> u64 {
+        self.appended_bytes
+    }
+
+    /// The highest index up to which the log can be compacted so that the entries up to `end` still
+    /// have `bytes` bytes. It is the base if they have fewer.
+    pub fn base_for(&self, end: u64, bytes: u64) -> u64 {
+        if self.bytes <= bytes {
+            return self.base_index;
+        }
+        let mut spare = (self.bytes - size_of_all(self.after(end))).saturating_sub(bytes);
+        let is_spare = |entry: &&LogEntry| {
+            let left = spare.checked_sub(entry.data.len() as u64);
+            left.inspect(|left| spare = *left).is_some() && entry.index <= end
+        };
+        self.base_index + self.entries.iter().take_while(is_spare).count() as u64
+    }
+
     /// Discards entries up to an index. Returns whether there were any.
     pub fn compact(&mut self, index: u64) -> bool {
         let index = index.min(self.last());
         let Some(entry) = self.get(index) else { return false };
         assert_eq!(entry.index, index, "an entry's position follows from its index");
         self.base_term = entry.term;
-        self.entries.drain(..(index - self.base_index) as usize);
+        let count = (index - self.base_index) as usize;
+        self.bytes -= size_of_all(self.entries.range(..count));
+        self.entries.drain(..count);
         self.base_index = index;
         true
     }
@@ -115,6 +153,7 @@ impl RaftLog {
     pub fn install(&mut self, index: u64, term: u64) {
         assert!(index >= self.base_index, "a snapshot never precedes the log that it replaces");
         self.entries.clear();
+        self.bytes = 0;
         self.base_index = index;
         self.base_term = term;
     }
@@ -201,6 +240,10 @@ impl Storage for RaftLog {
     }
 }
 
+fn size_of_all<'e>(entries: impl IntoIterator<Item = &'e LogEntry>) -> u64 {
+    entries.into_iter().map(|entry| entry.data.len() as u64).sum()
+}
+
 pub(super) fn to_raft_kind(kind: EntryKind) -> EntryType {
     match kind {
         EntryKind::Normal => EntryType::EntryNormal,
@@ -260,6 +303,18 @@ mod tests {
         assert_eq!((log.term(13), log.last_index()), (Ok(4), Ok(14)));
         assert!(log.compact(99), "at most everything");
         assert_eq!((log.first_index(), log.last_index(), log.term(14)), (Ok(15), Ok(14), Ok(4)));
+    }
+
+    #[test]
+    fn the_size_follows_the_entries_and_decides_how_many_are_spare() {
+        let sized = |index| LogEntry { data: vec![0; 10].into(), ..entry(index, 4) };
+        let mut log = log();
+        log.append(&[11, 12, 13, 14, 15].map(sized));
+        log.append(&[sized(15)]);
+        assert_eq!((log.bytes(), log.appended_bytes()), (50, 60));
+        assert_eq!([0, 10, 11, 40, 99].map(|bytes| log.base_for(14, bytes)), [14, 13, 12, 10, 10]);
+        log.compact(12);
+        assert_eq!(log.bytes(), 30);
     }
 
     #[test]

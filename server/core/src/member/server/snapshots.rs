@@ -9,7 +9,8 @@
 //! that state. The pin is released when the transfer ends or times out.
 //!
 //! The log is compacted only up to an index that is durable in the database, and not while a peer
-//! is being sent a snapshot. At most one install runs at a time, and none while the database is
+//! is being sent a snapshot. etcd limits only the number of its entries, and detcd also their size
+//! (`log_bytes_max`). At most one install runs at a time, and none while the database is
 //! being defragmented.
 
 use std::collections::BTreeSet;
@@ -37,6 +38,11 @@ use crate::version::Version;
 /// Entries applied between compactions of the in-memory log, since etcd 3.6: its
 /// `memorySnapshotCount`.
 const COMPACT_AFTER: u64 = 100;
+/// The size of the entries that are kept for slow followers, for every 5,000 of them that
+/// `--snapshot-catchup-entries` allows. So entries of up to 13 kB are kept as in etcd.
+const CATCHUP_BYTES: u64 = 64 << 20;
+/// How many times as large the log may grow while it is retained for a peer that gets a snapshot.
+const HELD_FACTOR: u64 = 16;
 /// How long the log is retained after a snapshot was delivered, so that the peer can catch up:
 /// etcd's `releaseDelayAfterSnapshot`.
 const HOLD_AFTER_SEND: Duration = Duration::from_secs(30);
@@ -81,6 +87,8 @@ pub struct Snapshots {
     hold_until: Option<Monotonic>,
     /// The applied index at the last attempt to compact the log.
     compacted_at: u64,
+    /// `RaftLog::appended_bytes` when the last snapshot was begun.
+    appended_at_save: u64,
     last_members: Option<CachedMembers>,
 }
 
@@ -134,8 +142,10 @@ impl Server {
         // would then pair that index with the membership of a later one.
         let is_replaying = self.applied.index() < self.persistence.consistent_index();
         let unsaved = self.applied.index().saturating_sub(self.snapshots.saved);
-        let is_enough =
-            unsaved > self.config.snapshot_count || (self.snapshots.is_forced && unsaved > 0);
+        // A restart loads all entries after the last snapshot, so their size is limited too.
+        let unsaved_bytes = self.consensus.log().appended_bytes() - self.snapshots.appended_at_save;
+        let is_due = self.snapshots.is_forced || unsaved_bytes > self.log_bytes_max();
+        let is_enough = unsaved > self.config.snapshot_count || (is_due && unsaved > 0);
         if is_enough && !is_replaying && self.snapshots.saving.is_none() {
             self.begin_saving(out);
         }
@@ -144,6 +154,11 @@ impl Server {
         if self.config.compat >= CompatVersion::V3_6 && uncompacted > COMPACT_AFTER {
             self.compact_log(self.applied.index(), now, out);
         }
+    }
+
+    /// The size of the entries between two snapshots, and of those that are kept before one.
+    fn log_bytes_max(&self) -> u64 {
+        CATCHUP_BYTES.saturating_mul(self.config.snapshot_catchup_entries.div_ceil(5_000).max(1))
     }
 
     /// Forces a snapshot after the cluster version was lowered, so that the older binary replays no
@@ -169,6 +184,7 @@ impl Server {
             line = line.with("snapshot-forced", self.snapshots.is_forced);
         }
         self.snapshots.is_forced = false;
+        self.snapshots.appended_at_save = self.consensus.log().appended_bytes();
         out.log(line);
         let conf_state = Some(self.consensus.conf_state());
         let mark =
@@ -224,7 +240,10 @@ impl Server {
     fn compact_log(&mut self, index: u64, now: Now, out: &mut Outputs) {
         // A skipped attempt counts too, so that it is not repeated and logged at every step.
         self.snapshots.compacted_at = self.applied.index();
-        if self.snapshots.holds_log(now.monotonic) {
+        let bytes_max = self.log_bytes_max();
+        if self.snapshots.holds_log(now.monotonic)
+            && self.consensus.log().bytes() <= bytes_max.saturating_mul(HELD_FACTOR)
+        {
             return out.log(LogLine::info("skip compaction since there is an inflight snapshot"));
         }
         // Planted defect: the log is never compacted.
@@ -235,7 +254,9 @@ impl Server {
         let covered = index.min(self.persistence.durable_index());
         let kept = self.config.snapshot_catchup_entries;
         // As in etcd, the first entry is discarded even if the log is shorter than `kept`.
-        if let Some(index) = self.consensus.compact_log(covered.saturating_sub(kept).max(1)) {
+        let by_count = covered.saturating_sub(kept).max(1);
+        let by_size = self.consensus.log().base_for(covered, bytes_max);
+        if let Some(index) = self.consensus.compact_log(by_count.max(by_size)) {
             let level = match self.config.compat {
                 CompatVersion::V3_5 => Level::Info,
                 _ => Level::Debug,

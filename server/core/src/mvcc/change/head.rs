@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 
 use crate::digest::{Digest, Part};
 use crate::mvcc::revision::Stamp;
@@ -29,6 +29,14 @@ impl Head {
     pub fn to_kv(&self, key: Bytes, value: Bytes) -> KeyValue {
         let Head { create_revision, mod_revision, version, lease, .. } = *self;
         KeyValue { key, create_revision, mod_revision, version, value, lease }
+    }
+
+    /// Combines these fields with a key, and with the value in the change's row.
+    pub fn with_row(&self, key: Bytes, mut row: Bytes) -> KeyValue {
+        // Unlike `slice`, this allocates nothing for a row that has no other owner.
+        row.advance(self.value.start);
+        row.truncate(self.value.len());
+        self.to_kv(key, row)
     }
 
     /// The digest of the key-value pair. The row's checksum stands in for the key and the value.

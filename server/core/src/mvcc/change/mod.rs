@@ -4,19 +4,21 @@
 //! database and readers use without a copy. An **archived** one is a record in a segment, and its
 //! value is only in the database's file.
 
+pub(super) mod fields;
 pub(super) mod head;
 
 use std::fmt;
 use std::ops::Range;
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use prost::{DecodeError, Message};
 use triomphe::ThinArc;
 
+use self::fields::RowFields;
 use self::head::Head;
 use super::log::segment::Record;
-use super::revision::{Revision, Stamp, TOMBSTONE_MARK};
+use super::revision::{Revision, Stamp};
 use crate::proto::mvccpb::KeyValue;
 use crate::stored::{Pins, ReadError, StoredRow};
 
@@ -26,6 +28,9 @@ const PINNED_BYTES_MAX: usize = 2 << 20;
 
 /// A row up to this size is copied for each reader, which is cheaper than sharing one copy.
 const COPIED_BYTES_MAX: usize = 1 << 10;
+
+/// The same for a key.
+const COPIED_KEY_BYTES_MAX: usize = 128;
 
 /// A put or a delete. Clones share their memory.
 #[derive(Clone)]
@@ -77,32 +82,25 @@ impl Change {
     /// Encodes a change. For a delete, only the key of `kv` is kept.
     pub(crate) fn new(revision: Revision, is_delete: bool, kv: KeyValue) -> Change {
         let kv = if is_delete { KeyValue { key: kv.key, ..KeyValue::default() } } else { kv };
-        Change::of_row(Stamp::new(revision, is_delete), kv.encode_to_vec().into())
+        Change::of_row(Stamp::new(revision, is_delete), &kv.encode_to_vec())
             .expect("a pair that was just encoded can be decoded")
     }
 
     /// Decodes a row of the `key` bucket. The row is copied, so that the change does not keep a
     /// larger buffer or a file mapping alive.
-    pub(super) fn of_row(stamp: Stamp, row: Bytes) -> Result<Change, DecodeError> {
-        let kv = KeyValue::decode(row.clone())?;
-        let within_row = |part: &Bytes| {
-            // The decoded fields are slices of the row.
-            let start =
-                if part.is_empty() { 0 } else { part.as_ptr().addr() - row.as_ptr().addr() };
-            start..start + part.len()
-        };
+    pub(super) fn of_row(stamp: Stamp, row: &[u8]) -> Result<Change, DecodeError> {
+        let kv = RowFields::decode(row)?;
         let head = Head {
             stamp,
             create_revision: kv.create_revision,
             mod_revision: if stamp.is_delete() { stamp.revision().main } else { kv.mod_revision },
             version: kv.version,
             lease: kv.lease,
-            checksum: crc32c::crc32c(&row),
+            checksum: crate::crc::of(row),
             row_bytes: row.len(),
-            value: if stamp.is_delete() { 0..0 } else { within_row(&kv.value) },
+            value: if stamp.is_delete() { 0..0 } else { kv.value },
         };
-        let whole =
-            ThinArc::from_header_and_slice(Decoded { head, key: within_row(&kv.key) }, &row);
+        let whole = ThinArc::from_header_and_slice(Decoded { head, key: kv.key }, row);
         Ok(Change(Layout::Whole(Whole(whole))))
     }
 
@@ -148,6 +146,16 @@ impl Change {
     /// The key, in a buffer that does not keep the value alive.
     pub fn owned_key(&self) -> Bytes {
         Bytes::copy_from_slice(self.key())
+    }
+
+    /// Like `owned_key`, but the buffer of a long key may keep its segment alive.
+    fn response_key(&self) -> Bytes {
+        match &self.0 {
+            Layout::Archived(record) if record.key().len() > COPIED_KEY_BYTES_MAX => {
+                Bytes::from_owner(record.clone())
+            }
+            _ => self.owned_key(),
+        }
     }
 
     /// The change's fields other than the key and the value.
@@ -204,10 +212,7 @@ impl Change {
             Some(row) if row.size_bytes <= COPIED_BYTES_MAX => row,
             _ => return self.try_pin(pins).then(|| self.kv()),
         };
-        let mut value = Bytes::from(row.read_cached()?);
-        value.truncate(head.value.end);
-        value.advance(head.value.start);
-        Some(head.to_kv(self.owned_key(), value))
+        Some(head.with_row(self.owned_key(), row.read_cached()?.into()))
     }
 
     /// The key-value pair. Blocks on the database's file unless the value is in memory or pinned.
@@ -225,21 +230,34 @@ impl Change {
                     return Ok(Loaded { kv: self.key_only(), is_from_file: false });
                 };
                 let read = stored.read()?;
-                (self.owned_key(), read.bytes, read.is_from_file)
+                (self.response_key(), read.bytes, read.is_from_file)
             }
         };
-        Ok(Loaded { kv: head.to_kv(key, row.slice(head.value.clone())), is_from_file })
+        Ok(Loaded { kv: head.with_row(key, row), is_from_file })
+    }
+
+    /// Shows the value to `look`, and returns whether it was read from the file. Blocks as `load`
+    /// does, but keeps no copy.
+    pub(super) fn inspect<T>(&self, look: impl FnOnce(&[u8]) -> T) -> Result<(T, bool), ReadError> {
+        let head = self.head();
+        match &self.0 {
+            Layout::Whole(whole) => Ok((look(&whole.as_ref()[head.value]), false)),
+            Layout::Archived(record) => match record.stored_row(&head) {
+                Some(stored) => stored.inspect(|row| look(&row[head.value])),
+                None => Ok((look(&[]), false)),
+            },
+        }
     }
 
     /// The key-value pair without its value, which is not read.
     pub fn key_only(&self) -> KeyValue {
-        self.head().to_kv(self.owned_key(), Bytes::new())
+        self.head().to_kv(self.response_key(), Bytes::new())
     }
 
     /// The key of the change's row in the `key` bucket.
     pub fn bucket_key(&self) -> Vec<u8> {
-        let mark = if self.is_delete() { TOMBSTONE_MARK } else { &[] };
-        [&self.revision().bucket_key(), mark].concat()
+        let (key, len) = self.stamp().bucket_key();
+        key[..len].to_vec()
     }
 
     /// The value of the change's row in the `key` bucket.

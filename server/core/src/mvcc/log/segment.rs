@@ -1,22 +1,21 @@
-//! Archived changes: immutable records without values, of about 15 bytes and a key each.
+//! Archived changes: immutable records without values, of about 20 bytes and a key each.
 //!
-//! A record is a series of varints: its length, its stamp, its key, and the rest of its `Head`,
+//! A record is a series of varints: its stamp, its key, and the rest of its `Head`,
 //! of which only the checksum has a fixed size.
 //!
 //! A key with one version is stored in the record. A key with several versions is shared, and the
 //! record holds its position in `Context::keys`. The last numbers are usually zero, and are then
 //! left out.
 
-use std::iter::successors;
-use std::ops::Range;
 use std::sync::Arc;
 
-use prost::encoding::{decode_varint, encode_varint};
+use prost::encoding::encode_varint;
 use triomphe::ThinArc;
 
 use crate::mvcc::change::head::Head;
 use crate::mvcc::revision::{Revision, Stamp};
 use crate::stored::{Places, StoredRow};
+use crate::varint::take as take_varint;
 
 /// A shared key. The box makes the pointer one word long, and every version stores that pointer.
 pub(in crate::mvcc) type SharedKey = Arc<Box<[u8]>>;
@@ -30,14 +29,18 @@ struct Context {
     /// The first record's main revision. Each record stores its revision relative to this one.
     base: i64,
     keys: Box<[SharedKey]>,
+    /// Where each record begins, and where the last one ends.
+    bounds: Box<[u32]>,
 }
+
+/// Where a record begins and ends in its segment.
+type Span = [u32; 2];
 
 /// An archived change.
 #[derive(Clone)]
 pub(in crate::mvcc) struct Record {
     segment: Segment,
-    /// The offset of the record's length prefix in the segment.
-    at: usize,
+    span: Span,
 }
 
 /// A change that is about to be archived.
@@ -53,44 +56,35 @@ impl Segment {
     pub(super) fn encode(sources: &[RecordSource<'_>], places: &Places) -> Segment {
         let base = sources[0].head.stamp.revision().main;
         let mut records = Vec::new();
-        let mut record = Vec::new();
+        let mut bounds = Vec::with_capacity(sources.len() + 1);
+        bounds.push(0);
         let mut keys = Vec::new();
         for RecordSource { head, key, shared_key } in sources {
             let Revision { main, sub } = head.stamp.revision();
-            encode_varint((main - base) as u64, &mut record);
-            encode_varint((sub as u64) << 1 | u64::from(head.stamp.is_delete()), &mut record);
+            encode_varint((main - base) as u64, &mut records);
+            encode_varint((sub as u64) << 1 | u64::from(head.stamp.is_delete()), &mut records);
             // The lowest bit says whether the rest is a position in `keys` or the key's length.
             if let Some(shared_key) = shared_key {
-                encode_varint((keys.len() as u64) << 1 | 1, &mut record);
+                encode_varint((keys.len() as u64) << 1 | 1, &mut records);
                 keys.push(Arc::clone(shared_key));
             } else {
-                encode_varint((key.len() as u64) << 1, &mut record);
-                record.extend_from_slice(key);
+                encode_varint((key.len() as u64) << 1, &mut records);
+                records.extend_from_slice(key);
             }
-            encode_head(head, &mut record);
-            encode_varint(record.len() as u64, &mut records);
-            records.append(&mut record);
+            encode_head(head, &mut records);
+            bounds.push(u32::try_from(records.len()).expect("a chunk is closed far below 4 GiB"));
         }
-        let context = Context { places: places.clone(), base, keys: keys.as_slice().into() };
+        let keys = keys.as_slice().into();
+        let context = Context { places: places.clone(), base, keys, bounds: bounds.into() };
         Segment(ThinArc::from_header_and_slice(context, &records))
     }
 
     /// The records from a revision on.
     pub(in crate::mvcc) fn records(&self, from: Revision) -> impl Iterator<Item = Record> {
-        let offsets = successors(Some(0), |at| Some(self.span(*at).end));
-        let offsets = offsets.take_while(|at| *at < self.0.slice.len());
-        let offsets = offsets.skip_while(move |at| self.stamp(*at).revision() < from);
-        offsets.map(|at| Record { segment: self.clone(), at })
-    }
-
-    /// The byte range of the record at `at`, without its length prefix. The range is empty at the
-    /// end of the segment.
-    #[inline]
-    fn span(&self, at: usize) -> Range<usize> {
-        let mut rest = &self.0.slice[at..];
-        let len = take_varint(&mut rest) as usize;
-        let start = self.0.slice.len() - rest.len();
-        start..start + len
+        let bounds = &self.context().bounds;
+        let is_before = |start: &u32| self.stamp(*start).revision() < from;
+        let first = bounds[..bounds.len() - 1].partition_point(is_before);
+        bounds[first..].array_windows().map(|span| Record { segment: self.clone(), span: *span })
     }
 
     fn context(&self) -> &Context {
@@ -99,8 +93,8 @@ impl Segment {
 
     /// The stamp of the record at an offset.
     #[inline]
-    fn stamp(&self, at: usize) -> Stamp {
-        self.take_stamp(&mut &self.0.slice[self.span(at)])
+    fn stamp(&self, start: u32) -> Stamp {
+        self.take_stamp(&mut &self.0.slice[start as usize..])
     }
 
     /// Consumes the stamp at the start of a record.
@@ -115,18 +109,20 @@ impl Segment {
 impl Record {
     #[inline]
     pub(in crate::mvcc) fn stamp(&self) -> Stamp {
-        self.segment.stamp(self.at)
+        self.segment.stamp(self.span[0])
     }
 
+    #[inline]
     pub(in crate::mvcc) fn key(&self) -> &[u8] {
         let (_, key, _) = self.split();
         key
     }
 
     /// Splits the record into its stamp, its key, and the remaining bytes.
+    #[inline(always)]
     fn split(&self) -> (Stamp, &[u8], &[u8]) {
-        let Record { segment, at } = self;
-        let mut rest = &segment.0.slice[segment.span(*at)];
+        let Record { segment, span: [start, end] } = self;
+        let mut rest = &segment.0.slice[*start as usize..*end as usize];
         let stamp = segment.take_stamp(&mut rest);
         let key_field = take_varint(&mut rest) as usize;
         let (key, rest) = match key_field & 1 {
@@ -166,6 +162,13 @@ impl Record {
     }
 }
 
+/// A record stands for its key, so that a response can share a long key.
+impl AsRef<[u8]> for Record {
+    fn as_ref(&self) -> &[u8] {
+        self.key()
+    }
+}
+
 /// Appends the fields of a head other than its stamp. `Record::head` decodes them.
 fn encode_head(head: &Head, record: &mut Vec<u8>) {
     record.extend_from_slice(&head.checksum.to_le_bytes());
@@ -184,10 +187,4 @@ fn encode_head(head: &Head, record: &mut Vec<u8>) {
     for &number in &numbers[..count] {
         encode_varint(number as u64, record);
     }
-}
-
-/// Consumes a varint. Returns zero at the end, because records omit their trailing zeros.
-#[inline]
-fn take_varint(bytes: &mut &[u8]) -> u64 {
-    if bytes.is_empty() { 0 } else { decode_varint(bytes).expect("a number is complete") }
 }

@@ -104,5 +104,5 @@ fn a_store_without_live_keys_hashes_the_rows_left_by_compaction() {
         b"\0\0\0\0\0\0\0\x03_\0\0\0\0\0\0\0\0\x0a\x01a\x10\x02\x18\x03\x20\x02\x2a\x012",
         b"\0\0\0\0\0\0\0\x04_\0\0\0\0\0\0\0\0t\x0a\x01a",
     ];
-    assert_eq!(only_old, crc32c::crc32c(&bytes.concat()));
+    assert_eq!(only_old, crate::crc::of(&bytes.concat()));
 }

@@ -330,7 +330,7 @@ impl Model {
                 }
             }
         }
-        crc32c::crc32c(&bytes)
+        crate::crc::of(&bytes)
     }
 }
 

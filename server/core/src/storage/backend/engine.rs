@@ -1,16 +1,17 @@
 //! The storage engine that keeps the database in etcd's file format, bbolt.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use thiserror::Error;
 
+use super::removed::RemovedRows;
 use crate::planted::Planted;
-use crate::storage::bolt::{self, Body, Bolt, BoltError, BoltOptions, ReadTx};
+use crate::storage::bolt::{self, Body, Bolt, BoltError, BoltOptions};
 use crate::storage::database::{BucketChange, DatabaseSize};
 use crate::storage::disk::{Disk, Path};
 use crate::storage::schema::{self, DatabaseImage, HashScope, bucket};
-use crate::stored::{Placed, Places, Removed};
+use crate::stored::{Placed, Places};
 
 /// The chunk size for sending a database.
 const CHUNK_BYTES: usize = 256 * 1024;
@@ -79,7 +80,7 @@ impl BoltEngine {
             disk,
             engine: *self,
             places,
-            deleted: Vec::new(),
+            removed: RemovedRows::default(),
             keeps_stale_offsets: false,
         })
     }
@@ -103,9 +104,7 @@ pub struct Database {
     /// Where the rows of the `key` bucket are in the file, or `None` if the disk cannot be read
     /// from other threads. The store then keeps all values in memory.
     places: Option<Places>,
-    /// Batches of deleted rows that a view may still read. The read transaction of each batch keeps
-    /// its pages from being reused.
-    deleted: Vec<(ReadTx, Weak<Removed>)>,
+    removed: RemovedRows,
     /// A planted defect: a row's offset is not updated when a commit moves the row.
     pub(super) keeps_stale_offsets: bool,
 }
@@ -118,12 +117,9 @@ impl Database {
     /// If a change is invalid, a page is damaged, or the disk fails. After a failed write or sync,
     /// all later commits fail.
     pub fn commit(&mut self, changes: Vec<BucketChange>) -> Result<DatabaseSize, DatabaseError> {
-        // Views of the store may still read the rows that this commit deletes. A read transaction
-        // on the state before the commit keeps their pages, until the last such view is dropped.
         if let Some(places) = &self.places {
-            self.deleted.push((self.bolt.read(), places.remove(&schema::removed_rows(&changes))));
+            self.removed.before_commit(&mut self.bolt, places, &changes);
         }
-        self.deleted.retain(|(_, rows)| rows.strong_count() > 0);
         // A commit moves every row of a leaf that it rewrites, so all their offsets are recorded.
         let record_places = |leaves: &_| {
             let Some(places) = &self.places else { return };

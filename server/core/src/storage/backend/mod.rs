@@ -14,6 +14,7 @@ mod engine;
 mod error;
 mod files;
 mod log;
+mod removed;
 mod start;
 #[cfg(test)]
 mod tests;

@@ -71,13 +71,18 @@ impl Body {
         let pager = &self.state.shared.borrow().pager;
         let run = self.checksums.run(self.next_page, self.state.meta.high_water, bytes);
         let known = self.ready.len();
-        let mut all = BytesMut::zeroed(known + (run.end - run.start) as usize * pager.page_bytes());
-        let (before, pages) = all.split_at_mut(known);
-        before.copy_from_slice(&self.ready);
-        if pager.read_at(run.start * pager.page_bytes() as u64, pages)? < pages.len() {
-            return Err(pager.fault(run.start, PageFault::PastEnd));
+        let len = (run.end - run.start) as usize * pager.page_bytes();
+        let mut all = BytesMut::with_capacity(known + len);
+        all.extend_from_slice(&self.ready);
+        if let Some(pages) = pager.view(run.start, run.end - run.start) {
+            all.extend_from_slice(pages);
+        } else {
+            all.resize(known + len, 0);
+            if pager.read_at(run.start * pager.page_bytes() as u64, &mut all[known..])? < len {
+                return Err(pager.fault(run.start, PageFault::PastEnd));
+            }
         }
-        let verified = self.checksums.verify_run(run.clone(), pages);
+        let verified = self.checksums.verify_run(run.clone(), &all[known..]);
         verified.map_err(|page| pager.fault(page.id, PageFault::Changed))?;
         self.next_page = run.end;
         self.ready = all;

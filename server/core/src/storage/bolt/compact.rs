@@ -13,6 +13,8 @@ use crate::storage::disk::{Disk, Path};
 
 /// The number of rows copied per transaction, which is etcd's `defragLimit`.
 const PUTS_PER_TRANSACTION: usize = 10_000;
+/// A transaction also ends once its values have this size, which bounds the memory of a copy.
+const BYTES_PER_TRANSACTION: usize = 8 << 20;
 
 /// A step of the copy.
 enum Step {
@@ -42,6 +44,7 @@ impl Bolt {
         let tx = self.read();
         let mut batch = Vec::new();
         let mut puts = 0;
+        let mut bytes = 0;
         for bucket in tx.buckets()? {
             batch.push(Step::Bucket(bucket.clone()));
             for element in tx.rows(&bucket)?.elements() {
@@ -49,11 +52,12 @@ impl Bolt {
                 if is_bucket {
                     return Err(BoltError::incompatible(&bucket));
                 }
-                if puts == PUTS_PER_TRANSACTION {
+                if puts == PUTS_PER_TRANSACTION || bytes >= BYTES_PER_TRANSACTION {
                     copy.transact(|transaction| write(transaction, &mut batch))?;
-                    puts = 0;
+                    (puts, bytes) = (0, 0);
                 }
                 puts += 1;
+                bytes += value.len();
                 batch.push(Step::Row { bucket: bucket.clone(), key, value });
             }
         }

@@ -4,7 +4,7 @@
 //! A reader keeps only the pages of its own state. So however long a backup or a snapshot transfer
 //! takes, it costs at most the space that was in use when it began.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A run of contiguous pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,6 +29,8 @@ pub(super) struct Freelist {
     /// The transaction that wrote each extent, by its first page. An extent that is not listed was
     /// written before every current reader began.
     written_by: BTreeMap<u64, u64>,
+    /// The states whose pending pages stay pending, although they may have no reader.
+    pub held: BTreeSet<u64>,
     /// How many pages are free.
     count: u64,
 }
@@ -103,7 +105,9 @@ impl Freelist {
         if readers.is_empty() {
             self.written_by.clear();
         }
-        while let Some(&state) = self.pending.keys().find(|txid| !readers.contains_key(txid)) {
+        let is_unused = |txid: &u64| !readers.contains_key(txid) && !self.held.contains(txid);
+        let unused: Vec<u64> = self.pending.keys().copied().filter(is_unused).collect();
+        for state in unused {
             // No reader is at `state`. The next older reader keeps the pages that existed when it
             // began.
             let older = readers.range(..state).next_back().map(|(txid, _)| *txid);
@@ -148,6 +152,18 @@ mod tests {
         assert_eq!((list.take(1), list.count()), (None, 0));
         list.release(&[(5, 1)].into()).unwrap();
         assert_eq!((list.count(), list.take(2), list.take(1)), (2, Some(3), None));
+    }
+
+    #[test]
+    fn a_held_state_keeps_only_the_pages_that_the_next_commit_has_freed() {
+        let mut list = Freelist { held: [3].into(), ..Freelist::default() };
+        list.free_pending(4, vec![Extent { id: 3, pages: 2 }]);
+        list.free_pending(5, vec![Extent { id: 8, pages: 1 }]);
+        list.release(&BTreeMap::new()).unwrap();
+        assert_eq!((list.take(1), list.count()), (Some(8), 0));
+        list.held.clear();
+        list.release(&BTreeMap::new()).unwrap();
+        assert_eq!(list.take(2), Some(3));
     }
 
     #[test]

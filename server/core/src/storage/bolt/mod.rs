@@ -318,6 +318,12 @@ impl Bolt {
         ReadTx::pin(&self.shared, meta)
     }
 
+    /// Keeps the pages that the commits after these states free from being reused. It replaces the
+    /// states of the previous call. Unlike a reader, it keeps no other page of a state.
+    pub fn hold_freed(&mut self, txids: impl Iterator<Item = u64>) {
+        self.shared.borrow_mut().free.held = txids.collect();
+    }
+
     /// The body of a snapshot of the last committed state.
     pub fn body(&self) -> Body {
         Body::of(self.read())

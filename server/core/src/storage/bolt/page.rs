@@ -3,7 +3,7 @@
 //! A `Page` is validated when parsed: all elements are in bounds and keys ascend, so accessors
 //! cannot fail. The pages that it references are not checked.
 
-use std::ops::Range;
+use std::ops::{Deref, Range};
 
 use bytes::{BufMut, Bytes};
 
@@ -67,11 +67,11 @@ impl Header {
 
 /// A branch or leaf page with all its overflow.
 #[derive(Clone, Debug)]
-pub(super) struct Page {
+pub(super) struct Page<B = Bytes> {
     id: u64,
     is_leaf: bool,
     count: usize,
-    bytes: Bytes,
+    bytes: B,
 }
 
 impl Page {
@@ -86,8 +86,28 @@ impl Page {
         Ok(page)
     }
 
+    /// The encoded page.
+    pub fn bytes(&self) -> &Bytes {
+        &self.bytes
+    }
+
+    pub fn into_bytes(self) -> Bytes {
+        self.bytes
+    }
+
+    pub fn key_bytes(&self, index: usize) -> Bytes {
+        self.bytes.slice(self.key_range(index))
+    }
+
+    /// The value of a leaf's element.
+    pub fn value(&self, index: usize) -> Bytes {
+        self.bytes.slice(self.value_range(index))
+    }
+}
+
+impl<B: Deref<Target = [u8]>> Page<B> {
     /// Wraps a page that is known to be valid, without checking it.
-    pub fn encoded(bytes: Bytes) -> Page {
+    pub fn encoded(bytes: B) -> Page<B> {
         let header = Header::decode(&bytes);
         let is_leaf = header.flags == LEAF;
         Page { id: header.id, is_leaf, count: usize::from(header.count), bytes }
@@ -148,15 +168,6 @@ impl Page {
         self.count
     }
 
-    /// The encoded page.
-    pub fn bytes(&self) -> &Bytes {
-        &self.bytes
-    }
-
-    pub fn into_bytes(self) -> Bytes {
-        self.bytes
-    }
-
     /// Where an element's key is. The offsets are sums of `u32`s, so a 64-bit `usize` holds them
     /// even if the page is damaged.
     fn key_range(&self, index: usize) -> Range<usize> {
@@ -195,13 +206,33 @@ impl Page {
         Some(self.key(self.count.checked_sub(1)?))
     }
 
-    pub fn key_bytes(&self, index: usize) -> Bytes {
-        self.bytes.slice(self.key_range(index))
+    /// The same page, without a share in its bytes.
+    pub fn borrowed(&self) -> Page<&[u8]> {
+        Page { id: self.id, is_leaf: self.is_leaf, count: self.count, bytes: &self.bytes }
     }
 
-    /// The value of a leaf's element.
-    pub fn value(&self, index: usize) -> Bytes {
-        self.bytes.slice(self.value_range(index))
+    /// The encoded page.
+    pub fn as_slice(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    /// The header with the element table, all keys and values, and the unused rest.
+    pub fn parts(&self) -> [&[u8]; 3] {
+        let (used, rest) = self.bytes.split_at(self.used());
+        let (table, data) = used.split_at(HEADER + self.count * ELEMENT);
+        [table, data, rest]
+    }
+
+    /// Whether `parts` works on a page that may be damaged.
+    pub fn has_parts(&self) -> bool {
+        let table_end = HEADER + self.count * ELEMENT;
+        table_end <= self.bytes.len() && (table_end..=self.bytes.len()).contains(&self.used())
+    }
+
+    /// The keys and values of a leaf, without its buckets.
+    pub fn rows(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let indexes = (0..self.count).filter(|index| !self.is_bucket(*index));
+        indexes.map(|index| (self.key(index), &self.bytes[self.value_range(index)]))
     }
 
     /// The length of a leaf element's value.

@@ -270,19 +270,15 @@ impl Pager {
 
     /// Reads a page with its overflow. Its type must be one of `types`.
     fn read_raw(&self, id: u64, high_water: u64, types: &[u16]) -> Result<Bytes, BoltError> {
-        // Pages 0 and 1 are the meta pages.
-        if id < 2 || id >= high_water {
-            return Err(self.fault(id, PageFault::OutOfBounds { high_water }));
-        }
+        self.check_id(id, high_water)?;
         let mapped = self.mapped(id, 1);
-        let first = mapped.clone().map_or_else(|| self.peek_pages(id, 1), Ok)?;
-        let header = Header::decode(&first);
-        self.check_header(id, &header, types)?;
-        let overflow = header.overflow;
-        if u64::from(overflow) >= high_water - id {
-            return Err(self.fault(id, PageFault::Overflow { overflow, high_water }));
+        if mapped.is_none()
+            && let Some(bytes) = self.view_raw(id, high_water, types)?
+        {
+            return Ok(Bytes::copy_from_slice(bytes));
         }
-        let pages = u64::from(overflow) + 1;
+        let first = mapped.clone().map_or_else(|| self.peek_pages(id, 1), Ok)?;
+        let pages = self.extent(id, &first, high_water, types)?;
         if mapped.is_some() {
             return Ok(if pages == 1 {
                 first
@@ -298,6 +294,56 @@ impl Pager {
         ahead.bytes = ahead.bytes.slice(bytes.len()..);
         ahead.sequential_bytes += if pages > 1 { bytes.len() } else { 0 };
         Ok(bytes)
+    }
+
+    /// Like `read_raw` without a copy, if the file has a view of the page.
+    fn view_raw(
+        &self,
+        id: u64,
+        high_water: u64,
+        types: &[u16],
+    ) -> Result<Option<&[u8]>, BoltError> {
+        let Some(first) = self.view(id, 1) else { return Ok(None) };
+        Ok(self.view(id, self.extent(id, first, high_water, types)?))
+    }
+
+    /// A leaf without a copy, if the file has a view of the page. It is not verified, but its
+    /// `parts` are within it. `None` also for a branch, and for damage that `read` will report.
+    pub fn borrow_leaf(&self, id: u64, high_water: u64) -> Result<Option<Page<&[u8]>>, BoltError> {
+        self.check_id(id, high_water)?;
+        let page = self.view_raw(id, high_water, &[BRANCH, LEAF])?.map(Page::encoded);
+        Ok(page.filter(|page| page.is_leaf() && page.has_parts()))
+    }
+
+    /// Pages below the high water mark, unverified and without a copy, if the file has a view.
+    pub fn view(&self, id: u64, pages: u64) -> Option<&[u8]> {
+        self.file.view(id * self.page_bytes as u64, pages as usize * self.page_bytes)
+    }
+
+    fn check_id(&self, id: u64, high_water: u64) -> Result<(), BoltError> {
+        // Pages 0 and 1 are the meta pages.
+        if (2..high_water).contains(&id) {
+            Ok(())
+        } else {
+            Err(self.fault(id, PageFault::OutOfBounds { high_water }))
+        }
+    }
+
+    /// Checks the header at the start of `first`, and returns how many pages it claims.
+    fn extent(
+        &self,
+        id: u64,
+        first: &[u8],
+        high_water: u64,
+        types: &[u16],
+    ) -> Result<u64, BoltError> {
+        let header = Header::decode(first);
+        self.check_header(id, &header, types)?;
+        let overflow = header.overflow;
+        if u64::from(overflow) >= high_water - id {
+            return Err(self.fault(id, PageFault::Overflow { overflow, high_water }));
+        }
+        Ok(u64::from(overflow) + 1)
     }
 
     /// Reads contiguous pages through the read-ahead buffer, and leaves them at its front, so that

@@ -11,6 +11,7 @@ use super::meta::Meta;
 use super::node::Row;
 use super::page::{BucketValue, Page};
 use super::tree::{DEPTH_MAX, committed_leaf};
+use crate::crc;
 
 /// A read transaction. It stays valid when the database is dropped, and when its file is renamed
 /// or removed; the file stays locked as long as it lives.
@@ -91,6 +92,85 @@ impl ReadTx {
     /// If the bucket does not exist, or a page on the way is unreadable or damaged.
     pub fn rows_from(&self, bucket: &[u8], key: &[u8]) -> Result<Rows<'_>, BoltError> {
         Rows::begin(self, self.bucket_start(bucket)?, key)
+    }
+
+    /// Passes the rows of `rows` to `take`, which is faster because it need not copy their leaves.
+    /// `take` must not use the database.
+    ///
+    /// # Errors
+    ///
+    /// As `rows`, or the first error of `take`.
+    pub fn scan<E: From<BoltError>>(
+        &self,
+        bucket: &[u8],
+        mut take: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.each_leaf(bucket, |leaf, owed| {
+            if let Some(owed) = owed {
+                self.settle(leaf, owed, crc::of(leaf.as_slice()))?;
+            }
+            leaf.rows().try_for_each(|(key, value)| take(key, value))
+        })
+    }
+
+    /// Continues a CRC-32C over the keys and values that `scan` gives. These are adjacent in a leaf,
+    /// so one pass over them serves both this checksum and the leaf's own.
+    ///
+    /// # Errors
+    ///
+    /// As `rows`.
+    pub fn checksum(&self, bucket: &[u8], mut checksum: u32) -> Result<u32, BoltError> {
+        self.each_leaf(bucket, |leaf, owed| {
+            let [before, data, after] = leaf.parts();
+            let of_data = crc::of(data);
+            if let Some(owed) = owed {
+                let own = crc::append(crc::join(crc::of(before), of_data, data.len()), after);
+                self.settle(leaf, owed, own)?;
+            }
+            checksum = if leaf.rows().count() == leaf.len() {
+                crc::join(checksum, of_data, data.len())
+            } else {
+                leaf.rows().flat_map(<[_; 2]>::from).fold(checksum, crc::append)
+            };
+            Ok::<(), BoltError>(())
+        })?;
+        Ok(checksum)
+    }
+
+    /// Passes a bucket's leaves to `take`, in order. A leaf that is borrowed from the file comes
+    /// with the checksum that it must have, and `take` must `settle` that before it uses a row.
+    fn each_leaf<E: From<BoltError>>(
+        &self,
+        bucket: &[u8],
+        mut take: impl FnMut(&Page<&[u8]>, Option<u32>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut unvisited = match self.bucket_start(bucket)? {
+            Start::Inline(page) => return take(&page.borrowed(), None),
+            Start::Root(root) => vec![(root, 0)],
+        };
+        while let Some((id, depth)) = unvisited.pop() {
+            if depth == DEPTH_MAX {
+                return Err(self.fault(id, PageFault::TooDeep).into());
+            }
+            let shared = self.shared.borrow();
+            if let Some(leaf) = shared.pager.borrow_leaf(id, self.meta.high_water)? {
+                let owed = shared.pager.checksums().read().of_page(id);
+                take(&leaf, Some(owed))?;
+                continue;
+            }
+            drop(shared);
+            let page = self.load(id)?;
+            if page.is_leaf() {
+                take(&page.borrowed(), None)?;
+            } else {
+                unvisited.extend((0..page.len()).rev().map(|index| (page.child(index), depth + 1)));
+            }
+        }
+        Ok(())
+    }
+
+    fn settle(&self, leaf: &Page<&[u8]>, owed: u32, found: u32) -> Result<(), BoltError> {
+        if owed == found { Ok(()) } else { Err(self.fault(leaf.id(), PageFault::Changed)) }
     }
 
     /// All rows of a bucket, read at once.

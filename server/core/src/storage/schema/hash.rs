@@ -37,7 +37,7 @@ impl DatabaseHasher {
     /// Starts the next bucket.
     pub fn bucket(&mut self, name: &[u8]) {
         self.is_meta = name == META.as_bytes();
-        self.hash = crc32c::crc32c_append(self.hash, name);
+        self.hash = crate::crc::append(self.hash, name);
     }
 
     /// Adds the current bucket's next row.
@@ -45,8 +45,8 @@ impl DatabaseHasher {
         if self.is_meta && self.skips(key) {
             return;
         }
-        self.hash = crc32c::crc32c_append(self.hash, key);
-        self.hash = crc32c::crc32c_append(self.hash, value);
+        self.hash = crate::crc::append(self.hash, key);
+        self.hash = crate::crc::append(self.hash, value);
     }
 
     fn skips(&self, key: &[u8]) -> bool {
@@ -70,10 +70,14 @@ pub fn hash_file(tx: &ReadTx, scope: HashScope) -> Result<u32, BoltError> {
     let mut hasher = DatabaseHasher::new(scope);
     for name in tx.buckets()? {
         hasher.bucket(&name);
-        for row in tx.rows(&name)? {
-            let (key, value) = row?;
-            hasher.row(&key, &value);
+        if !hasher.is_meta {
+            hasher.hash = tx.checksum(&name, hasher.hash)?;
+            continue;
         }
+        tx.scan(&name, |key, value| {
+            hasher.row(key, value);
+            Ok::<(), BoltError>(())
+        })?;
     }
     Ok(hasher.finish())
 }

@@ -24,10 +24,10 @@ pub fn placed_rows(leaves: &Leaves) -> impl Iterator<Item = Placed<'_>> {
     rows.filter_map(|(key, row, offset)| Some(Placed { id: row_id(key)?, offset, row }))
 }
 
-/// The IDs of the rows that `changes` delete from the `key` bucket.
-pub fn removed_rows(changes: &[BucketChange]) -> Vec<RowId> {
+/// The IDs and the keys of the rows that `changes` delete from the `key` bucket.
+pub fn removed_rows(changes: &[BucketChange]) -> impl Iterator<Item = (RowId, &[u8])> + Clone {
     let removals = changes.iter().filter(|change| change.bucket == KEY && change.value.is_none());
-    removals.filter_map(|change| row_id(&change.key)).collect()
+    removals.filter_map(|change| Some((row_id(&change.key)?, &change.key[..])))
 }
 
 fn row_id(key: &[u8]) -> Option<RowId> {

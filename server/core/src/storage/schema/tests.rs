@@ -206,9 +206,9 @@ fn the_hash_includes_empty_buckets_and_may_skip_meta_rows() {
     let everything = |image: &DatabaseImage| image.hash(HashScope::Everything);
     let mut image = DatabaseImage::new();
     image.create_bucket(Bytes::from_static(b"alarm"));
-    assert_eq!(everything(&image), crc32c::crc32c(b"alarm"));
+    assert_eq!(everything(&image), crate::crc::of(b"alarm"));
     image.apply(&[cluster_version(&Version::new(3, 6, 0))]);
-    assert_eq!(everything(&image), crc32c::crc32c(b"alarmclusterclusterVersion3.6.0"));
+    assert_eq!(everything(&image), crate::crc::of(b"alarmclusterclusterVersion3.6.0"));
     image.create_bucket(Bytes::from_static(b"meta"));
     let before = image.clone();
     image.apply(&consistent(3, 1));

@@ -195,7 +195,7 @@ impl<'a> Reader<'a> {
             Ok(parsed) => parsed,
             Err(cause) => return Err(self.unreadable(frame, self.damaged(cause))),
         };
-        let crc = crc32c::crc32c_append(self.chain(), self.data(self.offset, &parsed));
+        let crc = crate::crc::append(self.chain(), self.data(self.offset, &parsed));
         // A CRC record has no data. `follow_chain` checks it.
         if parsed.kind != RecordKind::Crc as i64 && crc != parsed.crc {
             return Err(self.unreadable(frame, self.checksum_mismatch()));

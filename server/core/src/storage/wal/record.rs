@@ -222,7 +222,7 @@ pub(super) fn begins_with_whole_record(bytes: &[u8], chain: u32) -> bool {
     let Some(rest) = rest[length..].strip_prefix(&[DATA_3]) else { return false };
     let Some((size, length)) = varint(rest) else { return false };
     let data = usize::try_from(size).ok().and_then(|size| rest[length..].get(..size));
-    data.is_some_and(|data| u64::from(crc32c::crc32c_append(chain, data)) == crc)
+    data.is_some_and(|data| u64::from(crate::crc::append(chain, data)) == crc)
 }
 
 /// Appends a framed `walpb.Record`. Its data is the concatenation of the two parts.
@@ -271,8 +271,8 @@ impl Encoder {
 
     /// Appends a record whose data is `scratch` followed by `payload`.
     fn put(&mut self, buffer: &mut Vec<u8>, kind: RecordKind, payload: &[u8]) {
-        self.chain = crc32c::crc32c_append(self.chain, &self.scratch);
-        self.chain = crc32c::crc32c_append(self.chain, payload);
+        self.chain = crate::crc::append(self.chain, &self.scratch);
+        self.chain = crate::crc::append(self.chain, payload);
         put_frame(buffer, kind, self.chain, Some([&self.scratch, payload]));
     }
 

@@ -89,9 +89,9 @@ fn checksums_are_chained_over_data_alone() {
     let disk = log(&[save(vec![entry(1, 1, b"x")], Some((1, 0, 1)))]);
     let bytes = disk.read(FIRST).unwrap();
     let data = [&b"meta"[..], &[8, 0, 16, 0], &[8, 0, 16, 1, 24, 1, 34, 1, b'x']];
-    let chain = data.iter().fold(0, |crc, data| crc32c::crc32c_append(crc, data));
+    let chain = data.iter().fold(0, |crc, data| crate::crc::append(crc, data));
     let last = record::parse(&bytes[104..104 + usize::from(bytes[96])]).unwrap();
-    assert_eq!(last.crc, crc32c::crc32c_append(chain, &[8, 1, 16, 0, 24, 1]));
+    assert_eq!(last.crc, crate::crc::append(chain, &[8, 1, 16, 0, 24, 1]));
 }
 
 #[test]
@@ -475,7 +475,7 @@ fn random_records_with_valid_checksums_cause_no_panic() {
         let mut segment = Vec::new();
         let mut chain = 0;
         let mut put = |kind, data: &[u8]| {
-            chain = crc32c::crc32c_append(chain, data);
+            chain = crate::crc::append(chain, data);
             record::put_frame(&mut segment, kind, chain, Some([data, &[]]));
         };
         put(record::RecordKind::Crc, b"");

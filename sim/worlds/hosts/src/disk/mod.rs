@@ -5,6 +5,7 @@ mod damage;
 mod rows;
 mod wal;
 
+use std::borrow::Cow;
 use std::io;
 use std::ops::{Deref, Range};
 use std::sync::{Arc, Weak};
@@ -201,9 +202,9 @@ impl Reader for VirtualFile {
         if is_whole { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
     }
 
-    fn read_cached(&self, offset: u64, buffer: &mut [u8]) -> bool {
-        self.file.eviction_draw(offset) % 4 < self.cache.hits_of_four
-            && self.read_exact_at(offset, buffer).is_ok()
+    fn read_cached(&self, offset: u64, len: usize) -> Option<Cow<'_, [u8]>> {
+        let is_cached = self.file.eviction_draw(offset) % 4 < self.cache.hits_of_four;
+        is_cached.then(|| self.borrow(offset, len).ok())?
     }
 }
 

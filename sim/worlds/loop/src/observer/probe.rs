@@ -247,6 +247,7 @@ impl Probe {
                 snapshot: stats.snapshot,
                 holds: stats.pins,
                 is_held: stats.is_log_held,
+                bytes: stats.log_bytes,
                 catchup_entries: config.snapshot_catchup_entries,
                 is_cut_early: config.compat >= CompatVersion::V3_6,
             },

@@ -11,6 +11,7 @@ use super::convert::to_raft_snapshot;
 use super::{Consensus, Refusal};
 use crate::id::MemberId;
 use crate::member::io::Outputs;
+use crate::member::raft::raftlog::RaftLog;
 use crate::message::{RaftMessage, SnapshotMark};
 use crate::planted::Defect;
 use crate::proto::raftpb;
@@ -76,6 +77,11 @@ impl Consensus {
         assert!(index <= self.node.store().hard_state().commit, "applied entries are committed");
         let has_discarded = self.node.mut_store().compact(index);
         has_discarded.then(|| self.log_base())
+    }
+
+    /// The entries in memory.
+    pub fn log(&self) -> &RaftLog {
+        self.node.store()
     }
 
     /// The index before the first in-memory entry.

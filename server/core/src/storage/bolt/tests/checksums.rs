@@ -18,8 +18,8 @@ impl Reader for Content {
         Ok(())
     }
 
-    fn read_cached(&self, _: u64, _: &mut [u8]) -> bool {
-        false
+    fn read_cached(&self, _: u64, _: usize) -> Option<std::borrow::Cow<'_, [u8]>> {
+        None
     }
 }
 

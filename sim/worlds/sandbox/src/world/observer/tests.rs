@@ -17,7 +17,7 @@ fn segment(entries: &[(u64, u64, &'static str)]) -> Vec<u8> {
         let term = Some(term);
         let data = Some(data.into());
         let data = raftpb::Entry { r#type: None, term, index, data }.encode_to_vec();
-        chain = crc32c::crc32c_append(chain, &data);
+        chain = detcd::crc::append(chain, &data);
         let record = walpb::Record { r#type: Some(2), crc: Some(chain), data: Some(data.into()) };
         bytes.extend((record.encoded_len() as u64).to_le_bytes());
         bytes.extend(record.encode_to_vec());

@@ -134,6 +134,8 @@ impl FlagChecker<'_> {
     /// Checks `--snapshot-catchup-entries`: a member must keep that many entries when it compacts
     /// its log. `samples` are those of one process. Reports only the first violation.
     fn check_catchup_entries(&self, samples: &[&ResourceSample], report: &mut Report) {
+        /// detcd keeps fewer entries once they have this size.
+        const ENOUGH_BYTES: u64 = 64 << 20;
         for [then, now] in samples.array_windows() {
             // Only a compaction counts. Loading a snapshot raises the base too, and a member
             // discards its first entry even if the log is shorter than the catch-up entries.
@@ -144,7 +146,7 @@ impl FlagChecker<'_> {
             report.count(&[Rule::CatchupCut], 1);
             let kept = now.log.applied.saturating_sub(now.log.base);
             let promised = now.log.catchup_entries;
-            if kept < promised {
+            if kept < promised && now.log.bytes < ENOUGH_BYTES {
                 let text = format!(
                     "has kept only {kept} applied entries in its log; --snapshot-catchup-entries \
                      is {promised}"

@@ -84,6 +84,21 @@ impl<'a> Case<'a> {
         process.and_then(|it| self.defect.range_of(it.release?)).is_some()
     }
 
+    /// Whether a cited health probe was refused for its login, while users or roles were being
+    /// changed. A probe logs in as root just before it reads.
+    pub fn probe_met_a_change_of_users(&self) -> bool {
+        self.cited().any(|probe| {
+            let changes_users = |it: &Operation| {
+                matches!(&it.call, Call::Auth(call) if !call.is_read())
+                    && (is_in_progress(it, probe.invoked) || is_in_progress(it, probe.completed))
+            };
+            matches!(probe.call, Call::Http { .. })
+                && error_of(probe).is_some_and(|it| it.contains("revision in header is old"))
+                && self.is_affected(probe.member, probe.completed)
+                && self.history.operations.iter().any(changes_users)
+        })
+    }
+
     /// Whether a cited request has lost its connection soon after its member's wall clock has
     /// jumped. A fault of that kind may step back when it begins, or when it ends.
     pub fn connection_ended_after_a_clock_step(&self) -> bool {

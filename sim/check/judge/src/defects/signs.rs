@@ -108,5 +108,6 @@ pub(super) const SIGNS: &[Sign] = &[
     ("campaign-crash", EXIT, |case| case.has_trace()),
     ("stop-hangs", Rules(&[Rule::DoesNotStop]), |case| case.has_trace()),
     ("tracing-stop", Rules(&[Rule::DoesNotStop]), |case| case.has_trace()),
+    ("stale-probe", Rules(&[Rule::NotServing]), |case| case.probe_met_a_change_of_users()),
     ("unread-meta", EXIT, |case| case.exited_with(Some(ExitCause::IoError), "invalid database")),
 ];

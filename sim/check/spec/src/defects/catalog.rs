@@ -371,6 +371,14 @@ pub const DEFECTS: &[Defect] = &[
         workaround: None,
     },
     Defect {
+        name: "stale-probe",
+        what: "a health probe fails with `revision in header is old` if \
+               users or roles change meanwhile",
+        releases: &[unfixed(7)],
+        fix: "",
+        workaround: None,
+    },
+    Defect {
         name: "unread-meta",
         what: "a member reports its database as invalid if the first read of it fails",
         releases: &[unfixed(4), fixed(5, 0, 8)],

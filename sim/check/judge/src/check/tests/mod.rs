@@ -3,3 +3,5 @@
 mod forced;
 mod mutants;
 pub(crate) mod script;
+
+pub(crate) use super::liveness::responsiveness::tests::led;

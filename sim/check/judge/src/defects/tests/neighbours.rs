@@ -728,3 +728,18 @@ fn only_a_wait_of_its_member_or_the_leader_at_that_time_explains_a_timeout() {
     let scripts = [script(0, 61 * S, late), script(1, 61 * S, late), script(0, 59 * S, late), lost];
     only_first("late-read-index", ("3.7.5", "recovery"), scripts);
 }
+
+#[test]
+fn a_probe_fails_for_its_login_only_while_users_change() {
+    let probed = |changed_at, why: &str| {
+        let mut script = crate::check::tests::led();
+        let change = Call::Auth(Box::new(detsim_record::AuthCall::Enable));
+        script.ok(changed_at, changed_at + 10, change, 1, Body::Auth);
+        let probe = script.invoke(30_000_005, Call::Http { path: "/livez".to_owned() });
+        script.fail(probe, 30_000_006, &format!("HTTP 503: [-]serializable_read failed: {why}"));
+        script
+    };
+    let old = "auth: revision in header is old";
+    let scripts = [probed(30_000_000, old), probed(20_000_000, old), probed(30_000_000, "no")];
+    only_first("stale-probe", ("3.7.5", "recovery"), scripts);
+}

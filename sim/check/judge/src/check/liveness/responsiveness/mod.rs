@@ -9,7 +9,7 @@
 mod growth;
 mod observers;
 #[cfg(test)]
-pub(super) mod tests;
+pub(in crate::check) mod tests;
 mod transfers;
 
 use detsim_record::{CheckReport, History, Internals, Outcome, Reason, Rule};

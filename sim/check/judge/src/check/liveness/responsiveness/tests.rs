@@ -17,7 +17,7 @@ fn check(history: &History, internals: Option<&Internals>) -> CheckReport {
 
 /// An election timeout is 100 ms here: a leader counts as working a second after its election, and
 /// requests are answered within 2.3 s. All times are in milliseconds.
-pub(in crate::check) fn led() -> Script {
+pub(crate) fn led() -> Script {
     let mut script = Script::new();
     script.history.settings.election_timeout_ms = 100;
     let started = MemberIndex::below(3).map(FaultEvent::Started).collect();

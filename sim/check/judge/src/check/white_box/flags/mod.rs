@@ -134,7 +134,7 @@ impl FlagChecker<'_> {
     /// Checks `--snapshot-catchup-entries`: a member must keep that many entries when it compacts
     /// its log. `samples` are those of one process. Reports only the first violation.
     fn check_catchup_entries(&self, samples: &[&ResourceSample], report: &mut Report) {
-        /// detcd keeps fewer entries once they have this size.
+        /// detcd keeps fewer entries once they have this size, for each 5,000 that the flag allows.
         const ENOUGH_BYTES: u64 = 64 << 20;
         for [then, now] in samples.array_windows() {
             // Only a compaction counts. Loading a snapshot raises the base too, and a member
@@ -146,7 +146,8 @@ impl FlagChecker<'_> {
             report.count(&[Rule::CatchupCut], 1);
             let kept = now.log.applied.saturating_sub(now.log.base);
             let promised = now.log.catchup_entries;
-            if kept < promised && now.log.bytes < ENOUGH_BYTES {
+            let enough = ENOUGH_BYTES.saturating_mul(promised.div_ceil(5_000));
+            if kept < promised && now.log.bytes < enough {
                 let text = format!(
                     "has kept only {kept} applied entries in its log; --snapshot-catchup-entries \
                      is {promised}"

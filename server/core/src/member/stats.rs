@@ -65,7 +65,7 @@ impl Member {
         let lessor = &running.state.lessor;
         let size = running.persistence.size();
         Some(MemberStats {
-            log_base: running.consensus.log_base(),
+            log_base: running.consensus.log().base(),
             log_bytes: running.consensus.log().bytes(),
             log_last: running.consensus.view().last_index,
             applied: running.applied.index(),

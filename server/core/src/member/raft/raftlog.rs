@@ -75,7 +75,7 @@ impl RaftLog {
     }
 
     /// The index that the first entry follows.
-    pub(super) fn base(&self) -> u64 {
+    pub fn base(&self) -> u64 {
         self.base_index
     }
 
@@ -128,12 +128,16 @@ impl RaftLog {
         if self.bytes <= bytes {
             return self.base_index;
         }
-        let mut spare = (self.bytes - size_of_all(self.after(end))).saturating_sub(bytes);
-        let is_spare = |entry: &&LogEntry| {
-            let left = spare.checked_sub(entry.data.len() as u64);
-            left.inspect(|left| spare = *left).is_some() && entry.index <= end
-        };
-        self.base_index + self.entries.iter().take_while(is_spare).count() as u64
+        let mut kept = self.bytes - size_of_all(self.after(end));
+        let mut base = self.base_index;
+        for entry in self.entries.iter().take_while(|entry| entry.index <= end) {
+            kept -= entry.data.len() as u64;
+            if kept < bytes {
+                break;
+            }
+            base = entry.index;
+        }
+        base
     }
 
     /// Discards entries up to an index. Returns whether there were any.

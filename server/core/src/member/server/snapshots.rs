@@ -130,7 +130,7 @@ impl Snapshots {
 
     /// The highest etcd version required by an in-memory entry after the last snapshot.
     pub fn log_version(&self, consensus: &Consensus) -> Option<Version> {
-        let entries = consensus.entries_after(self.saved);
+        let entries = consensus.log().after(self.saved);
         entries.filter_map(Proposal::min_version).max()
     }
 }

@@ -15,7 +15,7 @@ use crate::member::raft::raftlog::RaftLog;
 use crate::message::{RaftMessage, SnapshotMark};
 use crate::planted::Defect;
 use crate::proto::raftpb;
-use crate::storage::log::{LogEntry, LogWrite};
+use crate::storage::log::LogWrite;
 use crate::time::Monotonic;
 
 impl Consensus {
@@ -65,28 +65,18 @@ impl Consensus {
         }
     }
 
-    /// The in-memory entries after `index`.
-    pub fn entries_after(&self, index: u64) -> impl Iterator<Item = &LogEntry> {
-        self.node.store().after(index)
-    }
-
     /// Discards applied entries up to `index`. Returns the last discarded index, or `None` if there
     /// was nothing to discard.
     pub fn compact_log(&mut self, index: u64) -> Option<u64> {
         let index = index.min(self.node.raft.raft_log.applied);
         assert!(index <= self.node.store().hard_state().commit, "applied entries are committed");
         let has_discarded = self.node.mut_store().compact(index);
-        has_discarded.then(|| self.log_base())
+        has_discarded.then(|| self.log().base())
     }
 
     /// The entries in memory.
     pub fn log(&self) -> &RaftLog {
         self.node.store()
-    }
-
-    /// The index before the first in-memory entry.
-    pub fn log_base(&self) -> u64 {
-        self.node.store().base()
     }
 
     /// Peers that need a snapshot and got none since the last call.

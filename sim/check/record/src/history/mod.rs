@@ -274,7 +274,8 @@ pub struct History {
     /// those calls. The other applications have the following IDs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first_caller: Option<ClientId>,
-    /// Operations by number.
+    /// Operations in the order of their numbers. Those have no gaps, except in the part of a
+    /// history that `detsim_judge` checks for one of several clusters.
     pub operations: Vec<Operation>,
     /// Watch messages in the order received.
     pub watched: Vec<Watched>,
@@ -392,14 +393,30 @@ impl History {
         period.healed.after(self.recovery_within(period.until))
     }
 
+    /// The position of an operation in `operations`, or else the position at which it would be.
+    #[inline]
+    pub fn position(&self, op: OpId) -> usize {
+        match self.operations.get(op.0 as usize) {
+            Some(found) if found.id == op => op.0 as usize,
+            _ => self.operations.partition_point(|it| it.id < op),
+        }
+    }
+
     /// The operation with this number, if the history has it.
+    #[inline]
     pub fn find_operation(&self, op: OpId) -> Option<&Operation> {
-        self.operations.get(op.0 as usize)
+        self.operations.get(self.position(op)).filter(|it| it.id == op)
     }
 
     /// The operation with this number. Panics if the history does not have it.
+    #[inline]
     pub fn operation(&self, op: OpId) -> &Operation {
-        &self.operations[op.0 as usize]
+        self.find_operation(op).expect("the history has the operation")
+    }
+
+    /// The operations that were invoked before this one.
+    pub fn operations_before(&self, op: OpId) -> &[Operation] {
+        &self.operations[..self.position(op)]
     }
 
     /// A member's name in the scenario.
@@ -424,7 +441,7 @@ impl History {
 
     /// The number of the operation that is invoked next.
     pub fn next_op(&self) -> OpId {
-        OpId(u32::try_from(self.operations.len()).expect("a run has fewer than 2^32 operations"))
+        OpId(self.operations.last().map_or(0, |last| last.id.0 + 1))
     }
 
     /// Records that a client invokes a call, and returns the operation's number.

@@ -44,9 +44,9 @@ impl Forced {
             operation.completed = Time::NEVER;
             operation.outcome = None;
         }
-        history
-            .watched
-            .retain(|it| !is_at_risk(history.operations[it.op.0 as usize].invoked, it.at));
+        let mut watched = std::mem::take(&mut history.watched);
+        watched.retain(|it| !is_at_risk(history.operation(it.op).invoked, it.at));
+        history.watched = watched;
         store.calls.internals = None;
         store.is_partial = true;
     }

@@ -16,8 +16,9 @@ pub(super) fn unify(store: &mut Store<'_>) {
     for operation in
         Vec::from_iter(history.operations.iter().filter_map(|it| translated(history, it)))
     {
-        let index = operation.id.0 as usize;
-        store.effects_mut().history.to_mut().operations[index] = operation;
+        let history = store.effects_mut().history.to_mut();
+        let position = history.position(operation.id);
+        history.operations[position] = operation;
     }
 }
 

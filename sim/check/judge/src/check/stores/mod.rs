@@ -8,6 +8,7 @@
 mod forced;
 mod limits;
 mod owners;
+mod parts;
 mod restored;
 mod served;
 mod undecoded;
@@ -22,14 +23,14 @@ use detsim_spec::errors::ELSEWHERE;
 pub(in crate::check) use self::forced::Forced;
 pub(in crate::check) use self::limits::may_have_ttl;
 pub(crate) use self::owners::Owners;
+use self::parts::Parts;
 pub(in crate::check) use self::restored::{Origin, initial_revision, origin, saved_revision};
 pub(in crate::check) use self::served::Served;
 pub(in crate::check) use self::undecoded::Undecoded;
 pub(in crate::check) use self::view::View;
 use super::support::concurrency;
 
-/// One store of a run. Operations keep their numbers, and the operations of other stores are
-/// replaced by placeholders.
+/// One store of a run. Operations keep their numbers, and those of other stores are left out.
 pub(in crate::check) struct Store<'a> {
     /// The text that names this store at the end of a line of a report. Empty for the original
     /// cluster.
@@ -90,10 +91,10 @@ impl<'a> Store<'a> {
     /// Adapts a report on this store for the whole run: findings cite the clients' operations
     /// instead of the members' own requests, and each line names the store.
     pub fn translate(&self, report: &mut CheckReport) {
-        let own = self.calls.history.operations.len();
+        let own = self.calls.history.next_op().0;
         for op in report.findings.iter_mut().flat_map(|finding| &mut finding.operations) {
-            if let Some(added) = (op.0 as usize).checked_sub(own) {
-                *op = self.origins[added];
+            if let Some(added) = op.0.checked_sub(own) {
+                *op = self.origins[added as usize];
             }
         }
         for line in &mut report.checked {
@@ -135,8 +136,8 @@ fn suffix(history: &History, owners: &Owners<'_>, number: usize) -> String {
 /// Passes each store of a run to `take`, with the number that `owners` gives it. With `forced`, the
 /// stores lack the recorded log, and are adapted to the start with `--force-new-cluster`.
 ///
-/// Each store is about as large as the whole run. So it is passed on, and freed, as soon as the last
-/// cluster that was restored from it has been built. That need not be in the order of the numbers.
+/// A restored store has the writes of all its ancestors. So it is passed on, and freed, as soon as the
+/// last cluster that was restored from it has been built. That need not be in the order of the numbers.
 pub(in crate::check) fn split<'a>(
     run: &'a View<'a>,
     owners: &Owners<'_>,
@@ -152,9 +153,10 @@ pub(in crate::check) fn split<'a>(
     }
     let undecoded = Undecoded::all(history, run.internals.as_deref());
     let effective = undecoded.iter().map(|it| it.effective).fold(Time::NEVER, Time::min);
+    let parts = (count > 1).then(|| Parts::of(run, owners));
     let mut built: BTreeMap<usize, Store<'a>> = BTreeMap::new();
     for number in 0..count {
-        let mut calls = if count == 1 { run.borrowed() } else { run.of_store(owners, number) };
+        let mut calls = parts.as_ref().map_or_else(|| run.borrowed(), |it| it.of_store(number));
         if forced.is_some() {
             calls.internals = calls.internals.map(|all| Cow::Owned(forced::without_log(&all)));
         }

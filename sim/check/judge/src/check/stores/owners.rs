@@ -3,7 +3,6 @@
 //! The original cluster is store 0, and the restored clusters follow in the order of their
 //! restores. After them come the clusters that are independent of the original one.
 
-use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{Call, History, Internals, MemberIndex, OpId, Operation, ServerProcess, Time};
@@ -19,8 +18,6 @@ pub(crate) struct Owners<'a> {
     /// Each member's entries into generations, by a restore or by its return to the original data,
     /// in order.
     entered: Vec<(MemberIndex, Time, usize)>,
-    /// By operation, its store, or `None` if it cannot be assigned. Computed on first use.
-    assigned: OnceCell<Vec<Option<usize>>>,
     /// The cluster ID that each store has in its responses.
     reported: BTreeMap<usize, u64>,
     /// The hosts of each cluster that is independent of the original one.
@@ -40,8 +37,8 @@ impl<'a> Owners<'a> {
             entered.iter().map(move |(member, at)| (*member, *at, generation))
         }));
         entered.sort_unstable();
-        let (assigned, reported) = Default::default();
-        let mut owners = Owners { history, by_entry, entered, assigned, reported, independent };
+        let reported = BTreeMap::new();
+        let mut owners = Owners { history, by_entry, entered, reported, independent };
         for operation in &history.operations {
             let (first, last) = owners.stores_at_both_ends(operation);
             if first == last
@@ -56,13 +53,6 @@ impl<'a> Owners<'a> {
     /// The number of stores.
     pub fn count(&self) -> usize {
         1 + self.history.restored.len() + self.independent.len()
-    }
-
-    /// The store of an operation of the history, unless it `is_unassignable`.
-    pub fn assigned(&self, op: OpId) -> Option<usize> {
-        let assign = |it| (!self.is_unassignable(it)).then(|| self.store_of(it));
-        let all = || self.history.operations.iter().map(assign).collect();
-        self.assigned.get_or_init(all)[op.0 as usize]
     }
 
     /// The stores of an operation's member at invocation and at completion.

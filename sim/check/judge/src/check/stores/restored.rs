@@ -12,6 +12,7 @@ use detsim_spec::errors::ELSEWHERE;
 use detsim_spec::model::bumped_revision;
 use detsim_spec::outcomes::had_no_effect;
 
+use super::parts::{add_placeholders, insert};
 use super::{Owners, Store, View};
 use crate::check::support::attribution::{doubt, uses_authentication};
 use crate::check::support::floors::Floors;
@@ -113,8 +114,9 @@ fn inherit(
     let mut effects = History::clone(&store.calls.history);
     add_writes(&mut effects, history, source, &source_log.committed[..shift as usize], cluster);
     if source_log.is_inferred {
-        add_service_calls(&mut effects, source, restored);
+        add_service_calls(&mut effects, source, history.operation(restored.saved));
     }
+    add_placeholders(&mut effects, Some(&internals), history);
     store.effects = Some(View::owned(effects, Some(internals)));
     store.shift = shift;
     Ok(())
@@ -152,7 +154,7 @@ fn join_logs(
     Internals { committed, applied, samples, statuses, ..own.clone() }
 }
 
-/// Puts the operations of the `held` entries back in place of their placeholders, as responses of
+/// Adds the operations of the `held` entries, as responses of
 /// the restored `cluster`. `history` is that of the whole run, and `effects` is the
 /// restored store's.
 fn add_writes(
@@ -170,25 +172,25 @@ fn add_writes(
         matches!(operation.call, Call::Authenticate { .. }) && Some(operation.completed) <= last
     };
     let logins = source.operations.iter().filter(is_login).map(|it| it.id);
-    for op in writes.chain(logins) {
+    let inherited = writes.chain(logins).map(|op| {
         let mut operation = history.operation(op).clone();
         if let Some(Outcome::Ok(reply)) = &mut operation.outcome {
             reply.header.cluster_id = cluster;
         }
-        effects.operations[op.0 as usize] = operation;
-    }
+        operation
+    });
+    insert(effects, inherited.collect());
 }
 
 /// Inherits the calls of the lock and election services from before the snapshot, each with an
 /// unknown outcome. These calls are needed to explain the members' own writes, and a WAL does not
 /// show which of them the snapshot includes.
-fn add_service_calls(effects: &mut History, source: &History, restored: &Restored) {
-    let saved = source.operation(restored.saved);
+fn add_service_calls(effects: &mut History, source: &History, saved: &Operation) {
     let earlier = source.operations.iter().filter(|it| !saved.precedes(it));
-    for operation in earlier.filter(|it| it.concurrency_call().is_some()) {
-        let outcome = Some(Outcome::Unknown(ELSEWHERE.to_owned()));
-        effects.operations[operation.id.0 as usize] = Operation { outcome, ..operation.clone() };
-    }
+    let inherited = earlier.filter(|it| it.concurrency_call().is_some()).map(|operation| {
+        Operation { outcome: Some(Outcome::Unknown(ELSEWHERE.to_owned())), ..operation.clone() }
+    });
+    insert(effects, inherited.collect());
 }
 
 /// The size of the restored file. It is 0 if the call that saved the file has no response.
@@ -214,6 +216,7 @@ fn from_content<'a>(
     let cluster_id =
         store.calls.history.operations.iter().find_map(Operation::cluster_id).unwrap_or(0);
     let current_at = source.map(|it| Floors::of(it).before(save).current_at).unwrap_or_default();
+    let mut inherited = Vec::new();
     for operation in source.iter().flat_map(|it| &it.operations).filter(|it| !save.precedes(it)) {
         // The snapshot certainly has a change only if its member had applied the change. Any other
         // change gets an unknown outcome.
@@ -231,9 +234,10 @@ fn from_content<'a>(
             }
             _ => continue,
         };
-        effects.operations[operation.id.0 as usize] =
-            Operation { outcome: Some(outcome), ..operation.clone() };
+        inherited.push(Operation { outcome: Some(outcome), ..operation.clone() });
     }
+    insert(&mut effects, inherited);
+    add_placeholders(&mut effects, None, history);
     // Without a source, the users and roles are as unknown as those of an imported snapshot.
     if source.is_none() {
         effects.imported = effects.preexisting();

@@ -1,13 +1,9 @@
-//! A history together with its internals, and ways to restrict both to one store or to an earlier
-//! end.
+//! A history together with its internals, and ways to restrict both to an earlier end.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
 
 use detsim_record::{Call, History, Internals, MemberIndex, Operation, Outcome, Time};
 use detsim_spec::errors::ELSEWHERE;
-
-use super::Owners;
 
 /// A history, with the members' internals if they were recorded.
 #[derive(Clone, Debug)]
@@ -40,71 +36,46 @@ impl<'a> View<'a> {
         history.ended = end;
         let internals = self.internals.as_deref().map(|all| {
             let mut early = observations(all, |_, at| at < end);
-            early.committed.retain(|entry| entry.at < end);
-            early.samples.retain(|sample| sample.at < end);
+            early.committed = kept(&all.committed, |entry| entry.at < end);
+            early.samples = kept(&all.samples, |sample| sample.at < end);
             early.discarded.take_if(|at| end <= *at);
             early
         });
         View::owned(history, internals)
     }
-
-    /// The operations that one store has served, and the internals of its members.
-    pub(super) fn of_store(&self, owners: &Owners<'_>, number: usize) -> View<'a> {
-        let all = &*self.history;
-        let is_member = |member, at| owners.store_at(member, at) == number;
-        let mut own = all.clone();
-        for operation in &mut own.operations {
-            if owners.assigned(operation.id) != Some(number) {
-                blank(operation);
-            }
-        }
-        own.watched.retain(|it| owners.store_of(all.operation(it.op)) == number);
-        own.survivors.retain(|member| is_member(*member, all.ended));
-        if own.survivors.is_empty() && !all.survivors.is_empty() {
-            own.healed = None;
-        }
-        for period in &mut own.quiet_periods {
-            period.survivors.retain(|member| is_member(*member, period.until));
-        }
-        let internals = self.internals.as_deref().map(|internals| {
-            let mut own = observations(internals, is_member);
-            // A restored cluster may keep the ID of its source, so its generation identifies its
-            // entries. The other stores all have generation 0, but their cluster IDs differ.
-            let foreign_states = internals
-                .raft
-                .iter()
-                .filter(|it| owners.store_of_generation(it.member, 0) != number);
-            let foreign_ids = BTreeSet::from_iter(foreign_states.map(|state| state.cluster));
-            let is_restored = (1..=all.restored.len()).contains(&number);
-            let is_own = |generation, cluster| {
-                if is_restored {
-                    generation == number
-                } else {
-                    generation == 0 && !foreign_ids.contains(&cluster)
-                }
-            };
-            own.committed.retain(|entry| is_own(entry.generation, entry.cluster));
-            own.samples.retain(|sample| is_own(sample.generation, sample.cluster));
-            own
-        });
-        View::owned(own, internals)
-    }
 }
 
 /// A copy of the internals whose lists below have only the observations whose member and time
-/// satisfy `is_kept`. All other fields, such as `committed` and `installs`, are copied whole.
-fn observations(all: &Internals, is_kept: impl Fn(MemberIndex, Time) -> bool) -> Internals {
-    let mut kept = all.clone();
-    kept.applied.retain(|it| is_kept(it.member, it.at));
-    kept.raft.retain(|it| is_kept(it.member, it.at));
-    kept.votes.retain(|it| is_kept(it.member, it.at));
-    kept.facts.retain(|it| is_kept(it.member, it.at));
-    kept.measured.retain(|it| is_kept(it.member, it.at));
-    kept.flags.retain(|it| is_kept(it.member, it.at));
-    kept.statuses.retain(|it| is_kept(it.member, it.at));
-    kept.syncs.retain(|it| is_kept(it.member, it.at));
-    kept.repairs.retain(|it| is_kept(it.member, it.at));
-    kept
+/// satisfy `is_kept`. It lacks `committed` and `samples`. The other fields are copied whole.
+pub(super) fn observations(
+    all: &Internals,
+    is_kept: impl Fn(MemberIndex, Time) -> bool,
+) -> Internals {
+    Internals {
+        committed: Vec::new(),
+        samples: Vec::new(),
+        applied: kept(&all.applied, |it| is_kept(it.member, it.at)),
+        raft: kept(&all.raft, |it| is_kept(it.member, it.at)),
+        votes: kept(&all.votes, |it| is_kept(it.member, it.at)),
+        facts: kept(&all.facts, |it| is_kept(it.member, it.at)),
+        measured: kept(&all.measured, |it| is_kept(it.member, it.at)),
+        flags: kept(&all.flags, |it| is_kept(it.member, it.at)),
+        statuses: kept(&all.statuses, |it| is_kept(it.member, it.at)),
+        syncs: kept(&all.syncs, |it| is_kept(it.member, it.at)),
+        repairs: kept(&all.repairs, |it| is_kept(it.member, it.at)),
+        transitions: all.transitions.clone(),
+        ready: all.ready.clone(),
+        identities: all.identities.clone(),
+        installs: all.installs.clone(),
+        read_index_waits: all.read_index_waits.clone(),
+        transfers: all.transfers.clone(),
+        ..*all
+    }
+}
+
+/// Copies of the items that satisfy `is_kept`.
+pub(super) fn kept<T: Clone>(all: &[T], is_kept: impl Fn(&T) -> bool) -> Vec<T> {
+    all.iter().filter(|it| is_kept(it)).cloned().collect()
 }
 
 /// Replaces an operation with a placeholder that no checker looks at. The placeholder takes no

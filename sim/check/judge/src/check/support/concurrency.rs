@@ -24,7 +24,7 @@ pub(in crate::check) fn expand(
     for origin in &history.operations {
         let Some(requested) = origin.concurrency_call() else { continue };
         for (call, reply) in requests(&entrants, origin, requested) {
-            let id = OpId((history.operations.len() + added.len()) as u32);
+            let id = OpId(history.next_op().0 + added.len() as u32);
             let unknown = || Outcome::Unknown(format!("made for op {}", origin.id.0));
             let outcome = Some(reply.map_or_else(unknown, Outcome::Ok));
             added.push(Operation { id, call, outcome, ..*origin });

@@ -72,7 +72,7 @@ fn may_grow_since(operation: &Operation, health: &Health<'_>) -> Option<Result<T
 fn may_change_urls(history: &History, op: OpId) -> bool {
     let Call::MemberUpdate { id, peer_urls } = &history.operation(op).call else { return false };
     let mut is_confirmed = false;
-    for operation in &history.operations[..op.0 as usize] {
+    for operation in history.operations_before(op) {
         let urls = match (&operation.call, operation.body()) {
             (Call::MemberUpdate { id: updated, peer_urls }, _) if updated == id => Some(peer_urls),
             (_, Some(Body::Members { members, .. })) => {

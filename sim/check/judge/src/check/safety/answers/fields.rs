@@ -283,7 +283,7 @@ fn check_indexes(known: &Known<'_>, operation: &Operation, commit: u64, applied:
     // the commit index may be beyond it. The margin is the backlog at which a member refuses
     // proposals, plus one entry for each request that may have been accepted before then.
     let least_commit = least.max(floor.commit_index);
-    let most_commit = most.saturating_add(known.history.operations.len() as u64 + UNAPPLIED_MAX);
+    let most_commit = most.saturating_add(u64::from(known.history.next_op().0) + UNAPPLIED_MAX);
     require!(
         (least_commit..=most_commit).contains(&commit),
         "the response has commit index {commit}, but the member's commit index was at least \

@@ -74,7 +74,7 @@ pub(super) fn check(history: &History, report: &mut Report) {
             // revision of the next linearizable response, by which all older contenders must be
             // gone. Without such a response, no sighting can contradict the campaign.
             (_, Body::Acquired { create_revision: Some(own), .. }) => {
-                let mut later = history.operations[operation.id.0 as usize..].iter();
+                let mut later = history.operations[history.position(operation.id)..].iter();
                 let later = later.find(|next| {
                     operation.precedes(next) && next.call.is_linearizable() && next.has_succeeded()
                 });

@@ -56,7 +56,7 @@ pub(super) fn add_ends<'a>(history: &'a History, lifetimes: &mut [Lifetime<'a>])
 /// The last linearizable request that the same process had answered before it served `list`.
 fn last_linearizable<'a>(history: &'a History, list: &Operation) -> Option<&'a Operation> {
     let started = history.process_of(list)?.started;
-    let earlier = history.operations[..list.id.0 as usize].iter().rev();
+    let earlier = history.operations_before(list.id).iter().rev();
     earlier.take_while(|it| it.invoked >= started).find(|earlier_call| {
         earlier_call.member == list.member
             && earlier_call.call.is_linearizable()

@@ -81,7 +81,7 @@ fn usable<'a>(history: &History, internals: &'a Internals) -> Result<&'a [Commit
         if entry.index != position as u64 + 1 {
             return Err(format!("the recorded log lacks entry {}", position + 1));
         }
-        if entry.op.is_some_and(|op| op.0 as usize >= history.operations.len()) {
+        if entry.op.is_some_and(|op| history.find_operation(op).is_none()) {
             return Err(format!("entry {} belongs to an unknown operation", entry.index));
         }
     }
@@ -175,7 +175,7 @@ impl<'a> Pass<'a> {
         for (position, entry) in self.entries.iter().enumerate() {
             let Some(op) = entry.op else { continue };
             let operation = self.history.operation(op);
-            if let Some(first) = self.entry_of[op.0 as usize].replace(position) {
+            if let Some(first) = self.entry_of[self.history.position(op)].replace(position) {
                 let first = self.entries[first].index;
                 let text = format!(
                     "{operation} is in the log twice, as entries {first} and {}",
@@ -195,7 +195,7 @@ impl<'a> Pass<'a> {
 
     /// Whether the operation has a log entry. `match_entries` must have run.
     fn is_logged(&self, operation: &Operation) -> bool {
-        self.entry_of[operation.id.0 as usize].is_some()
+        self.entry_of[self.history.position(operation.id)].is_some()
     }
 
     /// Reports the acknowledged writes that have no entry.
@@ -367,7 +367,7 @@ impl<'a> Pass<'a> {
     /// The earliest return time among unsettled unlogged operations. Advances `next_return`.
     fn advance_to_unsettled_return(&mut self) -> Moment {
         while let Some(operation) = self.by_return.get(self.next_return) {
-            if !self.is_settled[operation.id.0 as usize] {
+            if !self.is_settled[self.history.position(operation.id)] {
                 return operation.completion();
             }
             self.next_return += 1;
@@ -377,7 +377,7 @@ impl<'a> Pass<'a> {
 
     /// Places an unlogged operation in this gap.
     fn place_in_gap(&mut self, operation: &Operation, gap: usize) {
-        self.is_settled[operation.id.0 as usize] = true;
+        self.is_settled[self.history.position(operation.id)] = true;
         self.push(operation, gap, Slot::Gap);
     }
 
@@ -418,7 +418,7 @@ impl<'a> Pass<'a> {
 
     /// Reports an unlogged operation that fits no gap.
     fn report_unplaceable(&mut self, operation: &Operation, found: Disagreement) {
-        self.is_settled[operation.id.0 as usize] = true;
+        self.is_settled[self.history.position(operation.id)] = true;
         self.violations.push(Violation::of(operation, found));
     }
 

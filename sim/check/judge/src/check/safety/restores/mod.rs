@@ -144,7 +144,8 @@ fn check_stale_file(
             .max()
     };
     // A file with the revision of an earlier snapshot may be a copy of that snapshot.
-    let is_original = history.operations[..save.id.0 as usize]
+    let is_original = history
+        .operations_before(save.id)
         .iter()
         .filter_map(saved_revision)
         .all(|earlier| earlier != revision);

@@ -41,10 +41,6 @@ const REMOVAL_ERRORS: [&str; 3] = ["permanently removed", "server is stopping", 
 /// The error of a file that accepts no more writes after a disk error that the process survived.
 const EARLIER_ERROR: &str = "an earlier write or sync failed";
 
-/// The error of a WAL whose last record is torn. etcd copies the file before it repairs that, and
-/// exits with this error if the disk does not take the copy.
-const TORN_WAL: &str = "unexpected eof";
-
 /// The exemption that allows an exit, if there is one. The exit's error must match one of its
 /// possible causes, and the first match counts.
 pub fn exemption(exit: &ProcessExit) -> Option<Exemption> {
@@ -53,8 +49,11 @@ pub fn exemption(exit: &ProcessExit) -> Option<Exemption> {
     exit.causes.iter().find_map(|cause| {
         let (exemption, is_explained) = match cause {
             ExitCause::IoError => of_disk(&["input/output error"]),
-            ExitCause::NoSpace => of_disk(&["no space left on device", TORN_WAL]),
-            ExitCause::ReadOnly => of_disk(&["read-only", TORN_WAL]),
+            ExitCause::NoSpace | ExitCause::ReadOnly if is_torn_wal(&exit.reason) => {
+                (Exemption::DiskError, true)
+            }
+            ExitCause::NoSpace => of_disk(&["no space left on device"]),
+            ExitCause::ReadOnly => of_disk(&["read-only"]),
             ExitCause::Damage => (Exemption::DamagedFiles, is_storage_error(&exit.reason)),
             ExitCause::Removal => (Exemption::Removed, exit.code == 0 || says(&REMOVAL_ERRORS)),
             ExitCause::Joining => (Exemption::FailedJoin, is_join_error(&exit.reason)),
@@ -63,6 +62,12 @@ pub fn exemption(exit: &ProcessExit) -> Option<Exemption> {
         };
         is_explained.then_some(exemption)
     })
+}
+
+/// Whether an error is the one of a WAL whose last record is torn. A starting etcd copies the file
+/// before it repairs that, and exits with this error if the disk does not take the copy.
+pub fn is_torn_wal(error: &str) -> bool {
+    error == "unexpected EOF" || error.starts_with("unexpected EOF: [wal]")
 }
 
 /// Whether an error is one with which a server refuses damaged files.
@@ -111,6 +116,7 @@ mod tests {
         let torn = |cause| excuse(cause, "unexpected EOF: [wal] max entry size limit exceeded");
         assert_eq!(torn(ExitCause::NoSpace), Some(Exemption::DiskError));
         assert_eq!((torn(ExitCause::IoError), torn(ExitCause::Joining)), (None, None));
+        assert_eq!(excuse(ExitCause::NoSpace, "read snap/db: unexpected EOF"), None);
     }
 
     #[test]

@@ -87,13 +87,18 @@ impl<'a> Case<'a> {
     /// Whether a cited health probe was refused for its login, while users or roles were being
     /// changed. A probe logs in as root just before it reads.
     pub fn probe_met_a_change_of_users(&self) -> bool {
+        let fails_only_for_its_login = |page: &str| {
+            let logins = page.matches("revision in header is old").count();
+            // `/livez` and `/readyz` mark each failed check. `/health` gives a single reason.
+            logins > 0 && logins >= page.matches("[-]").count()
+        };
         self.cited().any(|probe| {
             let changes_users = |it: &Operation| {
                 matches!(&it.call, Call::Auth(call) if !call.is_read())
                     && (is_in_progress(it, probe.invoked) || is_in_progress(it, probe.completed))
             };
             matches!(probe.call, Call::Http { .. })
-                && error_of(probe).is_some_and(|it| it.contains("revision in header is old"))
+                && error_of(probe).is_some_and(fails_only_for_its_login)
                 && self.is_affected(probe.member, probe.completed)
                 && self.history.operations.iter().any(changes_users)
         })

@@ -5,7 +5,8 @@
 use std::time::Duration;
 
 use detsim_record::{
-    Call, ConcurrencyCall, Exemption, FaultKind, History, Operation, QuietPeriod, Rule, Waiver,
+    Call, ConcurrencyCall, Exemption, FaultKind, History, Leadership, Operation, QuietPeriod, Rule,
+    Waiver,
 };
 use detsim_spec::deadlines::{CLOCK_RESOLUTION, TIMER_DELAY, UNSYNCED_WAIT};
 use detsim_spec::errors::{CONNECTION_LOST, Meaning, STREAM_ENDED, error_of, is_unserved, meaning};
@@ -287,7 +288,7 @@ pub(super) fn has_given_up(history: &History, operation: &Operation) -> bool {
 /// invoked. The TTL counts from the invocation of its renewal, which is the earliest that it can
 /// have begun.
 fn is_alive(history: &History, id: i64, operation: &Operation) -> bool {
-    for earlier in history.operations[..operation.id.0 as usize].iter().rev() {
+    for earlier in history.operations_before(operation.id).iter().rev() {
         if let Some((renewed, ttl)) = earlier.renewal()
             && renewed == id
             && earlier.precedes(operation)
@@ -402,7 +403,7 @@ fn full_pipeline(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Wai
     /// Half of etcd's `pipelineBufSize`, because a follower acknowledges the entry of any member's
     /// proposal, and then its commit.
     const BURST: usize = 32;
-    let Operation { ref call, invoked, .. } = *obligation.operation;
+    let Operation { ref call, member, invoked, completed, .. } = *obligation.operation;
     let has_timed_out = obligation.operation.outcome.as_ref().is_some_and(is_timeout)
         || has_given_up(health.history, obligation.operation);
     if !call.is_proposal() || !has_timed_out {
@@ -412,7 +413,10 @@ fn full_pipeline(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Wai
     let is_in_burst = |other: &&Operation| {
         (started..=invoked).contains(&other.invoked) && other.call.is_proposal()
     };
+    let has_led =
+        |it: &Leadership| it.member == member && it.from < completed && started < it.until;
     let is_dropped = invoked <= started.after(REDIALED)
+        && !health.leaderships.iter().any(has_led)
         && lateness(obligation) <= health.bounds.lost_proposal()
         && health.history.operations.iter().filter(is_in_burst).count() > BURST;
     is_dropped.then_some(Starting.since(started))

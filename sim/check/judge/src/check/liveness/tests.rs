@@ -75,17 +75,22 @@ fn a_snapshot_excuses_a_proposal_that_it_overtakes_within_a_round() {
 
 #[test]
 fn a_burst_of_proposals_may_be_dropped_only_just_after_a_start() {
-    let burst = |script: &mut Script, at, count| {
-        script.history.processes.push(ServerProcess { started: us(30 * S), ..Default::default() });
+    let burst = |script: &mut Script, at, count, member| {
+        let started = us(30 * S);
+        let process = ServerProcess { member: MemberIndex(member), started, ..Default::default() };
+        script.history.processes.push(process);
         for _ in 0..count {
-            let write = script.invoke(at, put("a", "1"));
+            let write = script.invoke_at(member, at, put("a", "1"));
             script.answer(write, at + 1, 2, Body::Put { prev_kv: None });
         }
-        let lost = script.invoke(at + 2, put("a", "2"));
+        let lost = script.invoke_at(member, at + 2, put("a", "2"));
         script.end(lost, 37 * S, Outcome::Unknown("etcdserver: request timed out".to_owned()));
     };
-    check(Exemption::Starting, 30 * S + S / 10, 31 * S, |script, at| burst(script, at, 32));
-    check(Exemption::Starting, 32, 8, |script, count| burst(script, 30 * S + S / 10, count));
+    let (starting, soon) = (Exemption::Starting, 30 * S + S / 10);
+    check(starting, soon, 31 * S, |script, at| burst(script, at, 32, 1));
+    check(starting, 32, 8, |script, count| burst(script, soon, count, 1));
+    // Member 0 leads, and so forwards nothing.
+    check(starting, 1, 0, |script, member| burst(script, soon, 32, member as usize));
 }
 
 #[test]

@@ -104,7 +104,8 @@ pub(super) fn check_moved_leader(known: &Known<'_>, operation: &Operation) -> Fi
     let Call::MoveLeader { target } = operation.call else { return Ok(()) };
     let leaderships = &known.health.leaderships;
     // A leader that is killed amid its first appends records nothing, but may have a follower.
-    let has_followed = known.raft_states(operation).iter().any(|it| it.leader == target);
+    let has_followed = has_gone_down(known, target, operation)
+        && known.raft_states(operation).iter().any(|it| it.leader == target);
     require!(
         leaderships.is_empty()
             || has_followed
@@ -112,6 +113,15 @@ pub(super) fn check_moved_leader(known: &Known<'_>, operation: &Operation) -> Fi
         "the transfer succeeded, but member {target:x} has not become the leader"
     );
     Ok(())
+}
+
+/// Whether the process of the member with this ID has ended during an operation.
+fn has_gone_down(known: &Known<'_>, id: u64, operation: &Operation) -> bool {
+    let states = known.health.internals.map_or(&[][..], |it| &it.raft);
+    known.history.facts().processes.downtimes.iter().any(|down| {
+        (operation.invoked..=operation.completed).contains(&down.from)
+            && states.iter().any(|it| (it.member, it.identity) == (down.host, id))
+    })
 }
 
 /// The cluster ID and the term in the header of an operation's reply.

@@ -40,6 +40,23 @@ fn a_bundle_asks_first_and_brings_its_files_or_says_which_differ() {
 }
 
 #[test]
+fn a_night_bundles_a_server_of_your_own_but_none_of_your_files() {
+    if !has_sandbox() {
+        return;
+    }
+    let workdir = Workdir::new("bundled-server");
+    write(&workdir, "it.scenario", READER);
+    shell(&workdir, "cp $(command -v cat) reader; cp ${DETSIM%/*}/detcd own; echo hunter2 >note");
+    printed(&workdir, "nightly it.scenario --server detcd=own --seeds 1 --shrink 0s --out out");
+    shell(&workdir, "mv $(find out -name '*.bundle') it.bundle; rm -r out");
+    let carried = shell(&workdir, "tar -tf it.bundle | sed -n 's,^files/,,p'");
+    assert_eq!(carried.trim(), shell(&workdir, "sha256sum own | cut -c 1-64").trim());
+    shell(&workdir, "rm own");
+    assert_prints(&workdir, "replay it.bundle", "and its tools, from the bundle");
+    assert_prints(&workdir, "replay it.bundle --yes", "unmet");
+}
+
+#[test]
 fn a_night_writes_a_bundle_and_a_bad_one_is_refused() {
     let workdir = Workdir::new("bundled-night");
     write(&workdir, "it.scenario", SCENARIO);

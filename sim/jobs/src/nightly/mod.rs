@@ -292,8 +292,15 @@ fn save_bundles(
         };
         let file = Artifact::Bundle.beside(report);
         let path = directory.path().join(&file);
-        let has_files = with_files || record.environment.iter().any(Environment::has_custom_build);
-        match bundle::save(&path, &record, &suite.choice, context.registry, has_files) {
+        let carried = if with_files {
+            bundle::Carried::Everything
+        } else if record.environment.iter().any(Environment::has_custom_build) {
+            // No other machine can download that server.
+            bundle::Carried::Servers
+        } else {
+            bundle::Carried::Nothing
+        };
+        match bundle::save(&path, &record, &suite.choice, context.registry, carried) {
             Ok(()) => failure.bundle = Some(file),
             Err(Usage(why)) => night.remarks.push(Warning::NoBundle { failure: name.clone(), why }),
         }

@@ -8,6 +8,7 @@ mod original;
 
 use std::path::{Path, PathBuf};
 
+use crate::engine::bundle::Carried;
 use crate::engine::paths::is_bundle;
 use crate::engine::worlds::LOOP;
 use crate::engine::{Case, Files, Goal, Keep, Probe, Store, bundle, shown};
@@ -91,7 +92,8 @@ pub fn replay(context: &Context, source: &Source, options: &Options) -> Result<R
         context.monitor.note(&what);
     }
     if let Some(file) = &options.bundle {
-        bundle::save(file, outcome.record(), case.choice, context.registry, options.with_files)?;
+        let carried = if options.with_files { Carried::Everything } else { Carried::Nothing };
+        bundle::save(file, outcome.record(), case.choice, context.registry, carried)?;
         context.monitor.note(&format!("the bundle is {}", shown(file)));
         let run = outcome.summary();
         if run.overruled.is_some() != run.has_tested_nothing() {

@@ -33,6 +33,9 @@ pub struct Manifest {
     pub format: u64,
     /// Whether the bundle also contains those programs and files.
     pub carries_files: bool,
+    /// Whether it contains the servers and their tool, although it lacks the other files.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub carries_servers: bool,
     /// The checksums of the server binaries, in the order of `server=N`.
     pub servers: Vec<String>,
     /// The checksum of the first server's `etcdutl`, if the run needs that tool.
@@ -41,7 +44,27 @@ pub struct Manifest {
     pub inputs: Vec<Entry>,
 }
 
+/// Which of the programs and files of a run its bundle contains.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Carried {
+    /// Only their checksums.
+    Nothing,
+    /// The server binaries and their tool, but none of the user's files, which may be secret.
+    Servers,
+    /// All of them.
+    Everything,
+}
+
 impl Manifest {
+    /// What the bundle contains.
+    pub const fn carried(&self) -> Carried {
+        match (self.carries_files, self.carries_servers) {
+            (true, _) => Carried::Everything,
+            (false, true) => Carried::Servers,
+            (false, false) => Carried::Nothing,
+        }
+    }
+
     /// Checks the format before the fields, because other formats have other fields.
     fn parse(text: &str) -> Result<Manifest, String> {
         let invalid = |error| damaged(format!("{MANIFEST}: {error}"));
@@ -105,8 +128,8 @@ impl Archive {
         tar.into_inner()?.finish()
     }
 
-    /// Reads and verifies a bundle. If it carries files, then `files` has every checksum that the
-    /// manifest lists. The error is a sentence for the user.
+    /// Reads and verifies a bundle. `files` then has the checksums of all that the
+    /// manifest says is carried. The error is a sentence for the user.
     pub fn read(path: &Path) -> Result<Archive, String> {
         let file = File::open(path).map_err(|error| error.to_string())?;
         let mut entries = read_entries(file).map_err(|error| match error.kind() {
@@ -134,8 +157,9 @@ impl Archive {
             files.insert(sum, bytes);
         }
         let inputs = manifest.inputs.iter().flat_map(|entry| &entry.input.sha256);
+        let inputs = inputs.filter(|_| manifest.carried() == Carried::Everything);
         let mut needed = manifest.servers.iter().chain(&manifest.utility).chain(inputs);
-        if manifest.carries_files
+        if manifest.carried() != Carried::Nothing
             && let Some(sum) = needed.find(|sum| !files.contains_key(*sum))
         {
             return Err(damaged(format!(

@@ -17,7 +17,7 @@ use detsim_record::{RunRecord, ServerBinary};
 use detsim_sandbox::Inputs;
 
 use self::archive::{Archive, FILES, FORMAT, PLAN, RECORD, damaged, sha256};
-pub use self::archive::{Entry, Manifest};
+pub use self::archive::{Carried, Entry, Manifest};
 use crate::engine::case::Case;
 use crate::engine::files::write;
 use crate::engine::library::{Loaded, load};
@@ -41,7 +41,7 @@ pub fn save(
     run: &RunRecord,
     choice: &Choice,
     registry: Registry,
-    carries_files: bool,
+    carried: Carried,
 ) -> Result<(), Usage> {
     let mut choice = choice.of(&run.scenario).clone();
     choice.require_deterministic("a bundle")?;
@@ -72,42 +72,47 @@ pub fn save(
             ))
         })?;
     }
-    let (manifest, files) = pack_files(&choice, &plan, carries_files)?;
+    let (manifest, files) = pack_files(&choice, &plan, carried)?;
     let archive = Archive { manifest, plan: run.plan.clone(), record: record.to_json(), files };
     write(file, archive.to_bytes().in_file(file)?)
 }
 
-/// Lists the programs and files that a run in `choice` has used. Also returns their contents by
-/// checksum, in a map that is empty unless `carries_files`.
+/// Lists the programs and files that a run in `choice` has used. Also returns the contents of
+/// those that are `carried`, by checksum.
 fn pack_files(
     choice: &Choice,
     plan: &Loaded,
-    carries_files: bool,
+    carried: Carried,
 ) -> Result<(Manifest, BTreeMap<String, Vec<u8>>), Usage> {
     let mut files = BTreeMap::new();
-    let mut pack = |path: &Path| {
+    let mut pack = |path: &Path, from: Carried| {
         let bytes = std::fs::read(path).in_file(path)?;
         let sum = sha256(&bytes);
-        if carries_files {
+        if carried >= from {
             files.insert(sum.clone(), bytes);
         }
         Ok(sum)
     };
-    let mut manifest = Manifest { format: FORMAT, carries_files, ..Manifest::default() };
+    let mut manifest = Manifest {
+        format: FORMAT,
+        carries_files: carried == Carried::Everything,
+        carries_servers: carried == Carried::Servers,
+        ..Manifest::default()
+    };
     for server in choice.servers() {
-        manifest.servers.push(pack(&server.program)?);
+        manifest.servers.push(pack(&server.program, Carried::Servers)?);
     }
     if plan.needs().contains(&Capability::Backups)
         && let Some(path) = utility(choice)
     {
-        manifest.utility = Some(pack(&path)?);
+        manifest.utility = Some(pack(&path, Carried::Servers)?);
     }
     for (name, mut input) in choice.inputs.used() {
         // Only the files that the run has read have a checksum. It is computed again, so that it
         // matches the bytes in the bundle.
         if input.sha256.is_some() {
             let (path, _) = choice.inputs.open(&name).expect("an input with a checksum has a path");
-            input.sha256 = Some(pack(&path)?);
+            input.sha256 = Some(pack(&path, Carried::Everything)?);
         }
         manifest.inputs.push(Entry { name, input });
     }
@@ -164,11 +169,14 @@ impl Bundle {
     pub fn programs(&self) -> Vec<String> {
         // The list comes from the plan and not from the record, because the plan is what runs.
         let Bundle { plan, servers, archive: Archive { manifest, .. }, .. } = self;
-        let source = if manifest.carries_files { "from the bundle" } else { "from this machine" };
+        let source_of =
+            |part| if manifest.carried() >= part { "from the bundle" } else { "from this machine" };
+        let source = source_of(Carried::Everything);
         let mut programs = Vec::new();
         for binary in servers {
-            let mut line = format!("{} and its tools, {source}", binary.release());
-            if !manifest.carries_files
+            let mut line =
+                format!("{} and its tools, {}", binary.release(), source_of(Carried::Servers));
+            if manifest.carried() == Carried::Nothing
                 && let Some(path) = &binary.path
             {
                 line += &format!(" ({} if that exists)", path.display());
@@ -200,13 +208,16 @@ impl Bundle {
         directory.put(RECORD, &archive.record)?;
         directory.put(PLAN, &archive.plan)?;
         let mut loaded = self.plan.clone();
-        let choice = if archive.manifest.carries_files {
-            let choice = with_carried_files(archive, &self.servers, directory, &loaded, context)?;
-            redirect_imports(&mut loaded, &choice.inputs)?;
-            choice
-        } else {
-            with_local_files(&archive.manifest, &loaded, context)?
+        let mut choice = match archive.manifest.carried() {
+            Carried::Nothing => Choice::of_plan(&loaded, context)?,
+            _ => with_carried_servers(archive, &self.servers, directory, &loaded, context)?,
         };
+        if archive.manifest.carried() == Carried::Everything {
+            choice.inputs = Arc::new(carried_inputs(archive, directory)?);
+            redirect_imports(&mut loaded, &choice.inputs)?;
+        } else {
+            compare_local_files(&archive.manifest, &loaded, &mut choice);
+        }
         if context.world.is_none() {
             choice.require_deterministic("a bundle")?;
         }
@@ -227,21 +238,24 @@ fn imports(plan: &mut Loaded) -> impl Iterator<Item = &mut String> {
     })
 }
 
-/// Writes the carried files into `directory`, and chooses a world that reads no others.
-fn with_carried_files(
-    Archive { manifest, files, .. }: &Archive,
+/// Writes the carried file with this checksum to `name` in `directory`, and returns its path.
+fn unpack(archive: &Archive, sum: &str, directory: &Store, name: &Path) -> Result<PathBuf, Usage> {
+    let path = directory.path().join(name);
+    // `Archive::read` has checked that the file is there.
+    write(&path, &archive.files[sum])?;
+    std::fs::set_permissions(&path, PermissionsExt::from_mode(0o700)).in_file(&path)?;
+    Ok(path)
+}
+
+/// Writes the carried servers into `directory`, and chooses a world with them.
+fn with_carried_servers(
+    archive: &Archive,
     servers: &[ServerBinary],
     directory: &Store,
     plan: &Loaded,
     context: &Context,
 ) -> Result<Choice, Usage> {
-    // `Archive::read` has checked that `files` has each checksum of the manifest.
-    let unpack = |name: &Path, sum: &String| {
-        let path = directory.path().join(name);
-        write(&path, &files[sum])?;
-        std::fs::set_permissions(&path, PermissionsExt::from_mode(0o700)).in_file(&path)?;
-        Ok(path)
-    };
+    let manifest = &archive.manifest;
     if servers.len() != manifest.servers.len() {
         return Err(Usage(damaged(
             "its plan and its manifest list different numbers of server binaries",
@@ -255,22 +269,32 @@ fn with_carried_files(
     {
         // The name is safe in a path, because a header can name only `etcd` or `detcd`.
         for (index, ServerBinary { name, .. }) in servers.iter().enumerate() {
-            let path = unpack(&server_directory(index).join(name), &manifest.servers[index])?;
+            let path = unpack(
+                archive,
+                &manifest.servers[index],
+                directory,
+                &server_directory(index).join(name),
+            )?;
             context.server.push(format!("{name}={}", path.display()));
         }
     }
-    let mut choice = Choice::of_plan(plan, &context)?;
+    let choice = Choice::of_plan(plan, &context)?;
     // A server's tool is looked for in the directory of the server's binary.
     if let Some((path, sum)) = utility(&choice).zip(manifest.utility.as_ref()) {
-        unpack(&server_directory(0).join(path.file_name().unwrap_or_default()), sum)?;
+        let name = server_directory(0).join(path.file_name().unwrap_or_default());
+        unpack(archive, sum, directory, &name)?;
     }
-    for sum in manifest.inputs.iter().flat_map(|entry| &entry.input.sha256) {
-        unpack(&Path::new(FILES).join(sum), sum)?;
-    }
-    let inputs =
-        manifest.inputs.iter().map(|entry| (entry.name.clone(), entry.input.clone())).collect();
-    choice.inputs = Arc::new(Inputs::only(inputs, directory.path().join(FILES)));
     Ok(choice)
+}
+
+/// Writes the other carried files into `directory`. A run with the result reads no others.
+fn carried_inputs(archive: &Archive, directory: &Store) -> Result<Inputs, Usage> {
+    let entries = &archive.manifest.inputs;
+    for sum in entries.iter().flat_map(|entry| &entry.input.sha256) {
+        unpack(archive, sum, directory, &Path::new(FILES).join(sum))?;
+    }
+    let inputs = entries.iter().map(|entry| (entry.name.clone(), entry.input.clone())).collect();
+    Ok(Inputs::only(inputs, directory.path().join(FILES)))
 }
 
 /// Replaces the path of each snapshot that `plan` imports by the path of its unpacked copy.
@@ -286,14 +310,8 @@ fn redirect_imports(plan: &mut Loaded, carried: &Inputs) -> Result<(), Usage> {
     Ok(())
 }
 
-/// Chooses a world that reads this machine's files, and warns about those that differ from the
-/// files of the recorded run.
-fn with_local_files(
-    manifest: &Manifest,
-    plan: &Loaded,
-    context: &Context,
-) -> Result<Choice, Usage> {
-    let mut choice = Choice::of_plan(plan, context)?;
+/// Warns about this machine's files that differ from those of the recorded run.
+fn compare_local_files(manifest: &Manifest, plan: &Loaded, choice: &mut Choice) {
     let mut differences = Vec::new();
     for Entry { name, input } in &manifest.inputs {
         if let Some(recorded) = &input.sha256 {
@@ -302,13 +320,12 @@ fn with_local_files(
         }
     }
     if let Some(recorded) = &manifest.utility {
-        differences.extend(file_difference("the server's tool", utility(&choice), recorded));
+        differences.extend(file_difference("the server's tool", utility(choice), recorded));
     }
     for difference in differences.iter().take(DIFFERENCES_SHOWN_MAX) {
         choice.warn_of_difference(plan, difference);
     }
-    choice.difference = choice.difference.or(differences.into_iter().next());
-    Ok(choice)
+    choice.difference = choice.difference.take().or(differences.into_iter().next());
 }
 
 /// Says how the file at `path` differs from the one with the `recorded` checksum, if it does.

@@ -39,6 +39,17 @@ pub fn may_hold_secret(line: &str) -> bool {
         || flags.any(|flag| has(flag, SECRET_WORDS) || (!is_flag(flag) && has(flag, SUSPECT_WORDS)))
 }
 
+/// Whether a line gives a value to a setting that is named like a credential. Unlike
+/// [`may_hold_secret`], it does not take a value such as `server-key.pem` for such a name.
+pub fn sets_secret(line: &str) -> bool {
+    line.split_whitespace().any(|word| {
+        let has_login = word.contains("://") && word.contains('@');
+        let is_name = word.trim_start_matches(['"', '\'', '[']).starts_with('-');
+        let names = word.rfind(['=', ':']).map(|end| &word[..end]).or(is_name.then_some(word));
+        has_login || names.is_some_and(may_hold_secret)
+    })
+}
+
 /// Withholds the secrets among the keys of a configuration file.
 pub fn remove_from(keys: &mut Map<String, Value>) {
     for (key, value) in keys {

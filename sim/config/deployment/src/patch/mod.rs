@@ -183,10 +183,9 @@ impl Deployment {
     }
 
     /// Returns the directory in which `patch -p1` must run, and the unified diff from this
-    /// deployment's files to those of `after`. Returns `None` if no file differs, or if
-    /// they get no patch. A file that no
-    /// longer exists is left out. The diff has no context lines, because they might contain
-    /// secrets.
+    /// deployment's files to those of `after`. A file that no longer exists is left out. Returns
+    /// `None` if no file differs, if they get no patch, or if the diff would quote a secret. It has
+    /// no context lines, because they might contain one.
     pub fn diff(&self, after: &Deployment) -> Option<(PathBuf, String)> {
         let changed = Vec::from_iter(self.texts.iter().filter_map(|(file, old)| {
             let new = after.texts.get(file).filter(|new| *new != old && !self.gets_no_patch())?;
@@ -206,7 +205,11 @@ impl Deployment {
                 .header(&format!("a/{name}\t"), &format!("b/{name}\t"))
                 .to_string()
         });
-        Some((directory.to_owned(), diffs.collect()))
+        let diff: String = diffs.collect();
+        let mut changes = diff.lines().filter(|line| !line.ends_with('\t'));
+        let has_secret = changes
+            .any(|line| line.strip_prefix(['-', '+']).is_some_and(crate::secrets::sets_secret));
+        (!has_secret).then(|| (directory.to_owned(), diff))
     }
 }
 

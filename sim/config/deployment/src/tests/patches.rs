@@ -76,3 +76,20 @@ fn the_remedy_for_a_named_listener_keeps_the_other_ports() {
     });
     assert_eq!(urls, "http://0.0.0.0:2379,http://127.0.0.1:4001");
 }
+
+#[test]
+fn no_patch_quotes_a_secret() {
+    for (beside, has_patch) in [
+        ("Environment=VAULT_TOKEN=hunter2 ETCD_MAX_WALS=1\nExecStart=/bin/etcd", false),
+        ("ExecStart=/bin/etcd --discovery-password hunter2 --max-wals 1", false),
+        ("ExecStart=/bin/etcd --discovery-password hunter2 \\\n  --max-wals 1", true),
+        ("ExecStart=/bin/etcd --initial-cluster-token=my-token --max-wals 1", true),
+    ] {
+        let unit = format!("[Service]\n{beside}\n");
+        let diff = with_files(1, &[("e.service", &unit)], |request| {
+            let before = Deployment::read(request).unwrap();
+            before.diff(&before.patched(&before.set("max-wals", "7"))).unwrap_or_default().1
+        });
+        assert_eq!((diff.contains('7'), diff.contains("hunter2")), (has_patch, false), "{unit}");
+    }
+}

@@ -357,12 +357,16 @@ fn app_names(given: &ProfileLines) -> impl Iterator<Item = &str> {
     commands(given).map(|(name, _)| name)
 }
 
-/// Whether a command runs Go or pytest tests. A test has no result until it exits, so it must never
-/// be treated as a service.
+/// Whether a command runs tests with a well-known runner. A test has no result until it exits, so it
+/// must never be treated as a service.
 fn is_test(command: &str) -> bool {
+    const RUNNERS: [&str; 7] = ["bats", "jest", "mocha", "pytest", "rspec", "unittest", "vitest"];
     let words = split(command).expect("the parser has checked the command line").words;
-    words.first().is_some_and(|program| program.ends_with(".test") || program.ends_with("pytest"))
-        || words.iter().any(|word| word == "pytest" || word.starts_with("-test."))
+    let is_runner = |word: &str| word.rsplit('/').next().is_some_and(|it| RUNNERS.contains(&it));
+    words.first().is_some_and(|program| program.ends_with(".test"))
+        // As in `npm test`, `mvn test` or `node --test`.
+        || words.get(1).is_some_and(|word| word.trim_start_matches('-') == "test")
+        || words.iter().any(|word| is_runner(word) || word.starts_with("-test."))
 }
 
 /// Creates the applications' users, with all permissions.
@@ -422,4 +426,16 @@ fn ending(baseline: &Baseline, given: &ProfileLines, services: &[&str]) -> Vec<S
         );
     }
     lines
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_runner_of_tests_is_not_a_service() {
+        for test in ["./a.test", "python3 -m unittest", "npm test", "node --test", "bin/jest a.js"]
+        {
+            assert!(super::is_test(test), "{test}");
+        }
+        assert!(!super::is_test("./controller --namespace test"));
+    }
 }

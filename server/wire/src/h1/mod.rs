@@ -194,6 +194,9 @@ pub struct Reader {
     left: Option<Left>,
     /// The partial message that `next` has accumulated.
     message: Option<(Head, BytesMut)>,
+    /// The memory of a request's last part, which the next one reuses. A response keeps none,
+    /// because a watch may stay idle for long.
+    part: BytesMut,
     /// The client may hold back the current body until it gets `100 Continue`.
     must_send_continue: bool,
 }
@@ -206,6 +209,7 @@ impl Reader {
             scanned_bytes: 0,
             left: None,
             message: None,
+            part: BytesMut::new(),
             must_send_continue: false,
         }
     }
@@ -266,12 +270,16 @@ impl Reader {
     ///
     /// Unless `is_in_body`.
     pub fn part(&mut self, input: &mut BytesMut) -> Result<(Bytes, bool), Malformed> {
-        let mut part = BytesMut::new();
+        let mut part = std::mem::take(&mut self.part);
+        part.reserve(input.len());
         let is_whole = self.body(input, &mut part)?;
+        let bytes = part.split().freeze();
         if is_whole {
             self.message = None;
+        } else if self.reads_requests {
+            self.part = part;
         }
-        Ok((part.freeze(), is_whole))
+        Ok((bytes, is_whole))
     }
 
     /// Writes `100 Continue`, once, if the current request has asked for it.

@@ -330,10 +330,10 @@ fn a_member_may_refuse_only_the_streams_beyond_its_limit() {
 #[test]
 fn a_run_that_outgrows_its_memory_is_undecided() {
     let text = "cluster n1\nstart n1\nput k a\npause n1\n\
-        repeat 200\nput k x size=1MB via=n1 timeout=1ms; expect any\nend\ncheck all\n";
+        repeat 400\nput k x size=1MB via=n1 timeout=1ms; expect any\nend\ncheck all\n";
     let run = simulate(text, 1);
     assert_eq!(run.verdict, Verdict::Undecided);
-    assert!(run.reason.contains("2 GB of memory"), "{}", run.reason);
+    assert!(run.reason.contains("4 GB of memory"), "{}", run.reason);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! an empty heap.
 #![allow(unsafe_code, reason = "the allocator has a C interface")]
 
-use std::alloc::{GlobalAlloc, Layout};
+use std::alloc::{GlobalAlloc, Layout, System};
 use std::ffi::c_long;
 
 use libmimalloc_sys::{mi_malloc, mi_option_set, mi_option_t};
@@ -18,14 +18,20 @@ const PURGE_DELAY_MS: c_long = 1_000;
 /// delay.
 const ARENA_PURGE_MULT: mi_option_t = 24;
 
+/// Blocks of this size are the system's, which moves their pages when they grow. mimalloc would copy
+/// them, and so need twice the memory of a long run's history for a moment.
+const LARGE_BYTES: usize = 32 << 20;
+
 /// `MiMalloc`, but blocks that need no more than word alignment skip its slower aligned path.
 struct Allocator;
 
-// SAFETY: every block is mimalloc's, and `mi_malloc` aligns its blocks at least to a word.
+// SAFETY: a block's size says whose it is, and `mi_malloc` aligns its blocks at least to a word.
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        if layout.align() <= align_of::<usize>() {
+        if layout.size() >= LARGE_BYTES {
+            unsafe { System.alloc(layout) }
+        } else if layout.align() <= align_of::<usize>() {
             unsafe { prefetch_next(mi_malloc(layout.size()).cast()) }
         } else {
             unsafe { MiMalloc.alloc(layout) }
@@ -33,15 +39,32 @@ unsafe impl GlobalAlloc for Allocator {
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        unsafe { MiMalloc.alloc_zeroed(layout) }
+        match layout.size() {
+            LARGE_BYTES.. => unsafe { System.alloc_zeroed(layout) },
+            _ => unsafe { MiMalloc.alloc_zeroed(layout) },
+        }
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        unsafe { MiMalloc.realloc(block, layout, size) }
+        match (layout.size(), size) {
+            (..LARGE_BYTES, ..LARGE_BYTES) => unsafe { MiMalloc.realloc(block, layout, size) },
+            (LARGE_BYTES.., LARGE_BYTES..) => unsafe { System.realloc(block, layout, size) },
+            _ => unsafe {
+                let moved = self.alloc(Layout::from_size_align_unchecked(size, layout.align()));
+                if !moved.is_null() {
+                    moved.copy_from_nonoverlapping(block, size.min(layout.size()));
+                    self.dealloc(block, layout);
+                }
+                moved
+            },
+        }
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        unsafe { MiMalloc.dealloc(block, layout) }
+        match layout.size() {
+            LARGE_BYTES.. => unsafe { System.dealloc(block, layout) },
+            _ => unsafe { MiMalloc.dealloc(block, layout) },
+        }
     }
 }
 
@@ -80,6 +103,16 @@ pub fn keep_freed_memory() {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_block_keeps_its_content_when_it_changes_hands() {
+        let mut block = vec![7_u8; 100];
+        for size in [LARGE_BYTES, 2 * LARGE_BYTES, LARGE_BYTES - 1, 100] {
+            block.reserve_exact(size - block.len());
+            block.shrink_to(size);
+            assert_eq!((block.capacity(), &block[..]), (size, &[7; 100][..]));
+        }
+    }
 
     #[test]
     fn the_options_have_the_defaults_of_those_that_are_meant() {

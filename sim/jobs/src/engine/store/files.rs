@@ -1,7 +1,7 @@
 //! Writes files atomically, and copies directories.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
 use crate::engine::{About, Usage};
@@ -52,7 +52,17 @@ pub fn names_in(directory: &Path) -> io::Result<Vec<String>> {
 ///
 /// If a file cannot be written.
 pub fn write(path: &Path, contents: impl AsRef<[u8]>) -> Result<(), Usage> {
-    write_atomically(path, contents.as_ref(), |_| Ok(())).in_file(path)
+    write_atomically(path, |file| file.write_all(contents.as_ref()), |_| Ok(())).in_file(path)
+}
+
+/// Like [`write`], for JSON that is too large to be built in memory first.
+pub(super) fn write_json(path: &Path, value: &impl serde::Serialize) -> Result<(), Usage> {
+    let fill = |file: &mut File| {
+        let mut buffered = BufWriter::with_capacity(1 << 16, file);
+        serde_json::to_writer(&mut buffered, value)?;
+        buffered.flush()
+    };
+    write_atomically(path, fill, |_| Ok(())).in_file(path)
 }
 
 /// Like [`write`], but the new content has reached the disk on return. After a power loss at any
@@ -62,7 +72,7 @@ pub fn write(path: &Path, contents: impl AsRef<[u8]>) -> Result<(), Usage> {
 ///
 /// If a file cannot be written or synced.
 pub fn write_durably(path: &Path, contents: impl AsRef<[u8]>) -> Result<(), Usage> {
-    write_atomically(path, contents.as_ref(), File::sync_all)
+    write_atomically(path, |file| file.write_all(contents.as_ref()), File::sync_all)
         .and_then(|()| sync_name(path))
         .in_file(path)
 }
@@ -86,7 +96,7 @@ pub fn target_of_partial(name: &str) -> Option<&str> {
 /// `sync` gets the new file before that replaces the old one.
 fn write_atomically(
     path: &Path,
-    contents: &[u8],
+    fill: impl FnOnce(&mut File) -> io::Result<()>,
     sync: fn(&File) -> io::Result<()>,
 ) -> io::Result<()> {
     // Write through a symlink instead of replacing it. A path that leads to no file, such as a
@@ -95,7 +105,7 @@ fn write_atomically(
     let before = fs::metadata(path).ok();
     if before.as_ref().is_some_and(|found| !found.is_file()) {
         // A pipe or a terminal cannot be replaced by a rename.
-        return fs::write(path, contents);
+        return fill(&mut File::create(path)?);
     }
     if let Some(parent) = path.parent() {
         fs::create_dir_all(parent)?;
@@ -104,7 +114,7 @@ fn write_atomically(
     partial.push(format!(".{}.part", std::process::id()));
     let written = File::create(&partial)
         .and_then(|mut file| {
-            file.write_all(contents)?;
+            fill(&mut file)?;
             if let Some(before) = &before {
                 file.set_permissions(before.permissions())?;
             }

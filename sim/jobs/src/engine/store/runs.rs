@@ -17,6 +17,7 @@ use detsim_record::text::{self, bytes_max};
 
 use super::directory::Store;
 use super::evidence;
+use super::files::write_json;
 use crate::engine::workers::lock;
 use crate::engine::{About, Usage, header};
 
@@ -187,7 +188,7 @@ impl Store {
     ) -> Result<(), Usage> {
         let record = outcome.record();
         if files == Files::All {
-            self.put(&Artifact::Record.beside(&report), record.to_json())?;
+            write_json(&self.path().join(Artifact::Record.beside(&report)), record)?;
         }
         if files != Files::Plan {
             self.put_run(&report, record, &outcome.summary().command)?;

@@ -1,6 +1,7 @@
 //! Sparse storage for a simulated file. A page of one repeated byte needs no buffer, which covers
 //! holes and the padding of large values. A file can also share unchanged pages with a base image,
-//! such as the user's snapshot from which a rehearsal starts all members.
+//! such as the user's snapshot from which a rehearsal starts all members. As a file grows, its older
+//! pages are compressed.
 //!
 //! Invariant: all bytes past the end of the file are zero.
 
@@ -10,6 +11,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 const PAGE: usize = 4096;
+/// So many pages at the growing end of a file are not compressed. Most files are shorter.
+const RECENT_PAGES: usize = 512;
 
 #[derive(Clone, Debug)]
 enum Page {
@@ -19,6 +22,8 @@ enum Page {
     Base,
     /// Copies of a disk share the bytes until one of them writes.
     Bytes(Arc<[u8; PAGE]>),
+    /// An LZ4 block.
+    Compressed(Arc<Box<[u8]>>),
 }
 
 const HOLE: Page = Page::Repeated(0);
@@ -27,6 +32,24 @@ impl Page {
     fn is_hole(&self) -> bool {
         matches!(self, Page::Repeated(0))
     }
+
+    /// Compresses the page if that frees half of its memory. A copy of the disk would keep it all.
+    fn compress(&mut self) {
+        if let Page::Bytes(bytes) = self
+            && Arc::strong_count(bytes) == 1
+            && let block = lz4_flex::block::compress(&bytes[..])
+            && block.len() <= PAGE / 2
+        {
+            *self = Page::Compressed(Arc::new(block[..].into()));
+        }
+    }
+}
+
+fn decompressed(block: &[u8]) -> [u8; PAGE] {
+    let mut bytes = [0; PAGE];
+    let size = lz4_flex::block::decompress_into(block, &mut bytes).expect("it was compressed here");
+    assert_eq!(size, PAGE, "whole pages are compressed");
+    bytes
 }
 
 /// The maximum file size: enough for any database, yet small enough to catch a stray offset.
@@ -89,6 +112,7 @@ impl Pages {
             let into = &mut buffer[in_buffer];
             match self.page(page) {
                 Page::Bytes(bytes) => into.copy_from_slice(&bytes[in_page]),
+                Page::Compressed(block) => into.copy_from_slice(&decompressed(block)[in_page]),
                 Page::Base => into.copy_from_slice(&self.base[page * PAGE..][in_page]),
                 Page::Repeated(byte) => into.fill(*byte),
             }
@@ -105,6 +129,7 @@ impl Pages {
         for Part { page, in_page, .. } in parts(offset, len) {
             match self.page(page) {
                 Page::Bytes(bytes) => buffer.extend_from_slice(&bytes[in_page]),
+                Page::Compressed(block) => buffer.extend_from_slice(&decompressed(block)[in_page]),
                 Page::Base => buffer.extend_from_slice(&self.base[page * PAGE..][in_page]),
                 Page::Repeated(byte) => buffer.resize(buffer.len() + in_page.len(), *byte),
             }
@@ -141,7 +166,10 @@ impl Pages {
 
     fn page_mut(&mut self, page: usize) -> &mut Page {
         if self.pages.len() <= page {
+            let older = self.pages.len().saturating_sub(RECENT_PAGES)
+                ..page.saturating_sub(RECENT_PAGES - 1);
             self.pages.resize(page + 1, HOLE);
+            self.pages[older].iter_mut().for_each(Page::compress);
         }
         &mut self.pages[page]
     }
@@ -199,6 +227,7 @@ impl Pages {
         for (at, page) in self.pages.iter().enumerate().rev() {
             let last = match page {
                 Page::Bytes(bytes) => last_nonzero(bytes),
+                Page::Compressed(block) => last_nonzero(&decompressed(block)),
                 Page::Base => self.base_page(at).and_then(last_nonzero),
                 Page::Repeated(0) => None,
                 Page::Repeated(_) => Some(PAGE - 1),
@@ -252,6 +281,24 @@ mod tests {
         assert_eq!(pages.share(PAGE..3 * PAGE), changed[PAGE..3 * PAGE]);
         pages.set_len(2 * PAGE as u64 + 1);
         assert_eq!(pages.used(), pages.len());
+    }
+
+    #[test]
+    fn the_older_pages_of_a_growing_file_are_compressed_and_change_like_others() {
+        let mut written = Vec::from_iter((0..(RECENT_PAGES + 2) * PAGE).map(|at| (at % 251) as u8));
+        let mut pages = Pages::default();
+        pages.write(0, &written);
+        pages.grow(written.len() as u64);
+        let is_compressed = |page: &Page| matches!(page, Page::Compressed(_));
+        assert_eq!(pages.pages.iter().rposition(is_compressed), Some(1));
+        assert_eq!(content(&pages), written);
+
+        pages.write(7, b"x");
+        written[7] = b'x';
+        let taken = pages.set_len(PAGE as u64 + 9);
+        assert_eq!((content(&pages), pages.used()), (written[..PAGE + 9].to_vec(), pages.len()));
+        pages.restore(written.len() as u64, taken);
+        assert_eq!(content(&pages), written);
     }
 
     #[test]

@@ -1,18 +1,19 @@
 //! Estimates the memory that a run retains until it is checked, so that the clients can stop before
 //! the machine runs out. The real usage cannot be used, because a run must behave the same on every
-//! machine. The estimate was calibrated on runs of 500 to 25,000 operations.
+//! machine.
 
 use detsim_record::{
     Body, Call, KeyValue, Operation, Outcome, Txn, TxnOp, TxnOpReply, TxnReply, WatchMessage,
 };
 
 /// A run is ended early when it retains this many gigabytes.
-pub const KEPT_MAX_GB: u64 = 2;
+pub const KEPT_MAX_GB: u64 = 4;
 /// The higher limit, in gigabytes, for a run whose performance is measured.
 pub const MEASURED_MAX_GB: u64 = 8;
 
-/// Bytes retained per operation, in members' logs and states, the history, and the checkers.
-const OPERATION: u64 = 8 << 10;
+/// Bytes retained per operation, in members' logs and states, the history, and the checkers. That
+/// includes the report of a failure. The record of a run at either limit must still be readable.
+const OPERATION: u64 = 3 << 10;
 
 /// Copies of each value across members' logs, databases and disks.
 const COPIES: u64 = 12;

@@ -1,6 +1,7 @@
 //! Keeps members, tools and faults away from the files of this machine. As in the other worlds, a
 //! member's disk is both the root and the working directory for the paths of a scenario.
 
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use detsim_language::capability::Capability;
@@ -18,6 +19,36 @@ pub fn urls((name, value): &(String, String)) -> impl Iterator<Item = String> {
     let has_urls = name.ends_with("-urls")
         || ["initial-cluster", "discovery", "discovery-endpoints"].contains(&name.as_str());
     value.split([',', '=']).filter(move |_| has_urls).map(|url| url.trim().to_ascii_lowercase())
+}
+
+/// The host of a URL, if that may be another machine: a name that may resolve, or an IPv6 address
+/// that is not this machine's. IPv4 addresses are moved to loopback instead.
+fn foreign_host(url: &str) -> Option<&str> {
+    let (_, rest) = url.split_once("://")?;
+    let address = rest.split('/').next()?;
+    let host =
+        address.rsplit_once(':').filter(|_| !address.ends_with(']')).map_or(address, |it| it.0);
+    let is_local = match host.trim_matches(['[', ']']).parse::<IpAddr>() {
+        Ok(ip) => ip.to_canonical().is_ipv4() || ip.is_loopback() || ip.is_unspecified(),
+        // No resolver looks up a name with an empty label.
+        Err(_) => host.is_empty() || host.eq_ignore_ascii_case("localhost") || host.contains(".."),
+    };
+    (!is_local).then_some(host)
+}
+
+/// A URL for a request, which cannot be refused as a flag can. Members fail to resolve its host, if
+/// that may be another machine.
+pub fn unreachable_if_foreign(url: &str) -> String {
+    foreign_host(url).map_or_else(
+        || url.to_owned(),
+        |host| {
+            url.replacen(
+                &format!("//{host}"),
+                &format!("//{}..invalid", host.replace(['[', ']', ':'], "-")),
+                1,
+            )
+        },
+    )
 }
 
 /// The value that a server uses for a flag. If the flag is repeated, that is the last one.
@@ -38,6 +69,9 @@ pub fn check(flags: &Flags) -> Result<(), WorldError> {
             }
             _ if urls(flag).any(is_socket) => {
                 "a Unix socket could be outside the member's directory"
+            }
+            _ if urls(flag).any(|url| foreign_host(&url).is_some()) => {
+                "a host name or an IPv6 address may belong to another machine"
             }
             _ if !flags::is_flag(name) && !name.ends_with("-dir") && value.contains('/') => {
                 "etcd has no such flag, and its value may be a path outside the member's directory"
@@ -140,6 +174,26 @@ impl ProcessWorld {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_url_leads_to_another_machine() {
+        let is_passed_on =
+            |url: &str| check(&vec![("initial-cluster".to_owned(), format!("a={url}"))]).is_ok();
+        for url in
+            ["http://10.0.0.1:2380", "http://localhost", "http://[::1]:1/a", "http://a..invalid:1"]
+        {
+            assert!(is_passed_on(url) && unreachable_if_foreign(url) == url, "{url}");
+        }
+        for url in [
+            "https://db.example:2380",
+            "http://db",
+            "http://[2001:db8::1]:2380",
+            "http://[fe80::1]",
+        ] {
+            assert!(!is_passed_on(url), "{url}");
+            assert_eq!(foreign_host(&unreachable_if_foreign(url)), None, "{url}");
+        }
+    }
 
     #[test]
     fn a_repeated_flag_has_its_last_value() {

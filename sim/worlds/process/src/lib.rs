@@ -550,7 +550,9 @@ impl Hosts for ProcessWorld {
 
 impl Clients for ProcessWorld {
     fn invoke(&mut self, op: OpId, member: MemberIndex, call: &Call, timeout: Duration) {
-        let call = detsim_world::with_urls(call, |url| self.addresses.localize(url));
+        let call = detsim_world::with_urls(call, |url| {
+            self.addresses.localize(&confine::unreachable_if_foreign(url))
+        });
         self.clients.invoke(&mut self.sockets, op, public_endpoint(member), &call, timeout);
         // Send the request now, because the runner may inject a fault next.
         self.sockets.flush(&mut self.clients);

@@ -32,7 +32,7 @@ pub struct WorldArgs {
     #[arg(long)]
     tls: bool,
     /// Include the memory of real servers in the trace hash, as a determinism check does.
-    #[arg(long)]
+    #[arg(long, hide = true)]
     hash_memory: bool,
 }
 

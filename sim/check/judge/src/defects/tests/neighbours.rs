@@ -740,7 +740,7 @@ fn a_probe_fails_for_its_login_only_while_users_change() {
         script
     };
     let old = "auth: revision in header is old";
-    let two = probed(30_000_000, &format!("{old}; [-]data_corruption failed: alarm activated"));
+    let two = probed(30_000_000, &format!("{old}; [-]linearizable_read failed: no leader"));
     let scripts = [probed(30_000_000, old), probed(20_000_000, old), probed(30_000_000, "no"), two];
     only_first("stale-probe", ("3.7.5", "recovery"), scripts);
 }

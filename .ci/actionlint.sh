@@ -3,8 +3,9 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-# actionlint knows the inputs of an action only by its local path.
-lint() { sed -E 's,OWNER/REPO(.*)@TAG,.\1,' | actionlint -stdin-filename "$1" -; }
+# actionlint knows the inputs of an action only by its local path, and lacks the newest runners.
+actionlint() { command actionlint -ignore 'label "(ubuntu-26.04|ubuntu-26.04-arm)" is unknown' "$@"; }
+lint() { sed -E 's,OWNER/REPO(.*)@TAG,.\1,; s,uses: \$/,uses: ./,' | actionlint -stdin-filename "$1" -; }
 
 actionlint .github/workflows/*.yml
 for sample in scripts/farm/*-matrix.yaml; do lint "$sample" <<<"$(<"$sample")"; done

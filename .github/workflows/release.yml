@@ -13,36 +13,35 @@ jobs:
       jobs: all
   make:
     needs: checks
-    # The oldest runner, because a binary can need the glibc that it was built with.
-    runs-on: ubuntu-22.04
+    runs-on: ubuntu-26.04
     env:
       RUSTUP_TOOLCHAIN: 1.100.1
       TAG: ${{ github.ref_type == 'tag' && github.ref_name || '' }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile default
-      - uses: actions/setup-go@v5
+      - uses: actions/setup-go@v7
         with:
           go-version: "1.27"
           cache: false
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
       - run: scripts/release/make.sh --tag "$TAG"
       - run: scripts/release/try.sh
       - uses: ./.github/actions/nightly
         with:
           downloads: file://${{ github.workspace }}/target/dist
           args: bootstrap/new-three --server etcd=3.7 --seeds 1
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with: { name: dist, path: target/dist }
   # A job of its own, so that no build script runs with the right to write.
   publish:
     if: github.ref_type == 'tag'
     needs: make
-    runs-on: ubuntu-24.04
+    runs-on: ubuntu-26.04
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with: { name: dist }
       - run: gh release create "$GITHUB_REF_NAME" --notes-file notes.txt ./*.tar.gz SHA256SUMS
         env:

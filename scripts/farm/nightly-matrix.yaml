@@ -13,7 +13,7 @@ jobs:
       matrix:
         shard: [1/4, 2/4, 3/4, 4/4]
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - uses: OWNER/REPO/.github/actions/nightly@TAG
         with:
           args: etcd.service ci/ --server etcd=3.6.18 --budget 1h
@@ -24,6 +24,6 @@ jobs:
     if: ${{ !cancelled() }}
     runs-on: ubuntu-latest
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - uses: OWNER/REPO/.github/actions/nightly@TAG
         with: { merge: true }

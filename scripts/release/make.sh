@@ -10,7 +10,7 @@ set -euo pipefail
 umask 022
 fail() { echo "release: $*" >&2 && exit 1; }
 
-etcd=3.7 from='' tag='' build=()
+etcd=3.7 from='' tag='' glibc='' build=()
 while [ $# -gt 0 ]; do
     case $1 in
         --from) from=$(realpath -e "$2") ;;
@@ -37,7 +37,10 @@ if [ -n "$tag" ]; then
 fi
 
 if [ -z "$from" ]; then
-    cargo build --locked --release -p detsim-cli -p detcd-shell --bins
+    glibc=2.28
+    compiler=$(scripts/release/sysroot.sh $glibc)/bin/x86_64-conda-linux-gnu-gcc
+    CC=$compiler CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_LINKER=$compiler \
+        cargo build --locked --release -p detsim-cli -p detcd-shell --bins
     from=${CARGO_TARGET_DIR:-target}/release
 fi
 [[ $("$from/detsim" --version) == "detsim $version "* ]] || fail "$from/detsim is not $version"
@@ -77,7 +80,9 @@ podman build "${build[@]}" --target bare --tag detsim-bare "$root"
 podman build "${build[@]}" --tag "detsim:$version" "$root"
 podman save --quiet "detsim:$version" | gzip >"target/dist/detsim-$version-image.tar.gz"
 
-glibc=$(objdump -p "$root"/bin/det* | sed -n 's/.* GLIBC_\([0-9]\)/\1/p' | sort -V | tail -n 1)
+needed=$(objdump -p "$root"/bin/det* | sed -n 's/.* GLIBC_\([0-9]\)/\1/p' | sort -V | tail -n 1)
+glibc=${glibc:-$needed}
+printf '%s\n' "$needed" "$glibc" | sort --check=quiet -V || fail "glibc $needed is needed"
 cd target/dist
 printf 'The programs need Linux on x86-64, with glibc %s or later.\n%s\n' "$glibc" "$notes" \
     >notes.txt

@@ -11,22 +11,26 @@ inputs:
     default: change
   downloads:
     description: The URL of a directory with the release's files, if you keep a mirror
+  token:
+    description: Reads the releases of this action's repository. If that is private, the default token cannot
+    default: ${{ github.token }}
 runs:
   using: composite
   steps:
+    - uses: $/.github/actions/setup
+      with:
+        downloads: ${{ inputs.downloads }}
+        token: ${{ inputs.token }}
     - id: setup
       shell: bash
       env:
-        DOWNLOADS: ${{ inputs.downloads }}
-        REPOSITORY: ${{ github.action_repository }}
         ARGS: ${{ inputs.args }}
       run: |
-        "$GITHUB_ACTION_PATH/../setup/install.sh"
         # The arguments name the release of etcd, and detsim's version pins its patch.
-        etcd=$(cat - "$RUNNER_TEMP/detsim/SHA256SUMS" <<<"$ARGS" | sha256sum | cut -c 1-16)
+        etcd=$(cat - "$RUNNER_TEMP/detsim/bin/detsim" <<<"$ARGS" | sha256sum | cut -c 1-16)
         echo "etcd=detsim-etcd/$etcd" >>"$GITHUB_OUTPUT"
     - id: etcd
-      uses: actions/cache/restore@v4
+      uses: actions/cache/restore@v6
       with:
         path: ~/.cache/detcd-peers
         key: ${{ steps.setup.outputs.etcd }}
@@ -38,12 +42,12 @@ runs:
         OUT: detsim-out/${{ inputs.name }}
       run: exec "$GITHUB_ACTION_PATH/change.sh"
     - if: ${{ !cancelled() && steps.etcd.outcome == 'success' && steps.etcd.outputs.cache-hit != 'true' }}
-      uses: actions/cache/save@v4
+      uses: actions/cache/save@v6
       with:
         path: ~/.cache/detcd-peers
         key: ${{ steps.setup.outputs.etcd }}
     - if: always() && steps.change.outcome != 'skipped'
-      uses: actions/upload-artifact@v4
+      uses: actions/upload-artifact@v7
       with:
         name: ${{ inputs.name }}
         path: detsim-out/${{ inputs.name }}

@@ -31,7 +31,10 @@ fi
 
 trap '[ ! -e "$OUT/night.md" ] || cat "$OUT/night.md" >>"$GITHUB_STEP_SUMMARY"' EXIT
 if [ "$MERGE" = true ]; then
-    detsim merge "$OUT".shards/* "${given[@]}" --out "$OUT"
+    # Each artifact is unpacked into a directory of its own, unless it is the only one.
+    shards=("$OUT".shards/*)
+    [ -z "$(find "$OUT.shards" -maxdepth 1 -type f)" ] || shards=("$OUT.shards")
+    detsim merge "${shards[@]}" "${given[@]}" --out "$OUT"
 else
     run_night
 fi

@@ -54,7 +54,7 @@ spec:
             seccompProfile: { type: RuntimeDefault }
           containers:
             - name: detsim
-              image: detsim:0.3.0
+              image: detsim:0.4.0
               # These go to `detsim nightly`.
               args: [--server=etcd=/usr/local/bin/etcd, --jobs=2, --budget=4h]
               env:

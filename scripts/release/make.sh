@@ -37,7 +37,7 @@ if [ -n "$tag" ]; then
 fi
 
 if [ -z "$from" ]; then
-    glibc=2.28
+    glibc=2.34
     compiler=$(scripts/release/sysroot.sh $glibc)/bin/x86_64-conda-linux-gnu-gcc
     CC=$compiler CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_LINKER=$compiler \
         cargo build --locked --release -p detsim-cli -p detcd-shell --bins

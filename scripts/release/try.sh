@@ -86,7 +86,7 @@ use_image() {
 try_glibc() (
     stated=$(sed -n '1s/.*glibc \([0-9.]*\) .*/\1/p' "$dist/notes.txt")
     # Only a build that `make.sh --from` has packed can state a version that conda-forge lacks.
-    [[ $stated =~ ^2\.(28|34|39)$ ]] || { echo "try: glibc $stated is not tried" && return; }
+    [[ $stated =~ ^2\.(34|39)$ ]] || { echo "try: glibc $stated is not tried" && return; }
     root=$(scripts/release/sysroot.sh "$stated")/x86_64-conda-linux-gnu/sysroot
     mkdir "$work/old"
     cd "$work/old"

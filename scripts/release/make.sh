@@ -80,6 +80,7 @@ podman build "${build[@]}" --target bare --tag detsim-bare "$root"
 podman build "${build[@]}" --tag "detsim:$version" "$root"
 podman save --quiet "detsim:$version" | gzip >"target/dist/detsim-$version-image.tar.gz"
 
+! objdump -p "$root"/bin/det* | grep -E '^ *(RPATH|RUNPATH) ' || fail "a program names a directory"
 needed=$(objdump -p "$root"/bin/det* | sed -n 's/.* GLIBC_\([0-9]\)/\1/p' | sort -V | tail -n 1)
 glibc=${glibc:-$needed}
 printf '%s\n' "$needed" "$glibc" | sort --check=quiet -V || fail "glibc $needed is needed"

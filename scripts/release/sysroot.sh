@@ -8,6 +8,8 @@ prefix=${XDG_CACHE_HOME:-$HOME/.cache}/detcd-tools/glibc-$1
 if [ ! -e "$prefix/complete" ]; then
     micromamba create --quiet --yes --prefix "$prefix" --channel conda-forge gcc_impl_linux-64=16 \
         "sysroot_linux-64=$1" >&2
+    # These settings would make programs look for libraries in this directory, on every machine.
+    rm "$prefix"/lib/gcc/*/*/specs
     touch "$prefix/complete"
 fi
 echo "$prefix"

@@ -124,3 +124,15 @@ fn a_failure_has_one_name_and_one_sentence_everywhere() {
     let diff = read(&workdir, &["replay", "x.scenario", "--seed=1", "--without", "kill n1 n2"]);
     assert!(diff.contains("the world: kill"), "{diff}");
 }
+
+#[test]
+fn a_restore_that_fails_is_not_said_to_have_happened() {
+    let workdir = Workdir::new("wording-failed-restore");
+    for (wipe, is_said) in [("wipe", true), ("", false)] {
+        let restore = format!("kill all\nrestore all {wipe} from=b\nstart all\n");
+        let scenario = format!("cluster n1\nstart all\nsave b\n{restore}get a; expect value=1\n");
+        workdir.write("it.scenario", &scenario);
+        let said = text(&workdir.run(&["replay", "it.scenario", "--seed", "1"]).stdout);
+        assert_eq!(said.contains("had been restored"), is_said, "{said}");
+    }
+}

@@ -38,15 +38,20 @@ fn lost_data(history: &History, finding: &Finding) -> Vec<String> {
     const FORCED: [&str; 2] = ["# had been started with --force-new-cluster."; 2];
 
     let facts = history.facts();
-    let changes = facts.processes.data_changes.iter().map(|change| {
-        let phrase = match change.data {
-            NewData::Wiped => WIPED,
-            NewData::Restored => RESTORED,
-            NewData::Moved => MOVED,
-            NewData::CopiedFrom(_) => COPIED,
-        };
-        (change.at, change.host, phrase)
-    });
+    // A restore is recorded when it begins. Its host enters the new cluster only if it succeeds.
+    let has_entered =
+        |host| history.restored.iter().flat_map(|it| &it.entered).any(|it| it.0 == host);
+    let changes = facts.processes.data_changes.iter();
+    let changes =
+        changes.filter(|it| it.data != NewData::Restored || has_entered(it.host)).map(|change| {
+            let phrase = match change.data {
+                NewData::Wiped => WIPED,
+                NewData::Restored => RESTORED,
+                NewData::Moved => MOVED,
+                NewData::CopiedFrom(_) => COPIED,
+            };
+            (change.at, change.host, phrase)
+        });
     let forced = facts.processes.forced().map(|up| (up.from, up.host, FORCED));
     let damages = facts.faults.all().filter(|(_, fault)| fault.kind.is_damage());
     let damaged =

@@ -219,3 +219,11 @@ fn a_benchmark_repeats_the_values_that_it_was_given() {
         assert!(printed.contains(said) && !output.status.success(), "{printed}");
     }
 }
+
+#[test]
+fn a_benchmark_may_end_before_its_first_scrape() {
+    let workdir = Workdir::new("short-benchmark");
+    let scenario = "cluster n1\nstart all\nexpect all ready\nworkload kv rate=100/s\nrun 300ms\n";
+    workdir.write("it.scenario", scenario);
+    workdir.check("bench it.scenario --seeds 1..10", 0, &["10 passed"]);
+}

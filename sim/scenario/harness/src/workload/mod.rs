@@ -127,6 +127,11 @@ pub trait Workload {
     /// The number of the workload's slots.
     fn slots(&self) -> usize;
 
+    /// Whether the run has lacked its load if no operation of this workload succeeds.
+    fn needs_answer(&self) -> bool {
+        true
+    }
+
     /// The requests per second before and after a ramp, if the workload can run as an open loop. A
     /// measured run then wakes a free slot whenever a request is due. For that, `woken` must send
     /// exactly one request, and must accept slot numbers beyond `slots`.

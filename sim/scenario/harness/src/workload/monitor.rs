@@ -79,6 +79,8 @@ impl Workload for Monitor {
 pub struct Scraper {
     /// The number of members. Each has a slot.
     pub members: usize,
+    /// Whether a scrape has ended, with or without success.
+    pub has_scraped: bool,
 }
 
 const SCRAPE_INTERVAL: Duration = Duration::from_secs(1);
@@ -86,6 +88,11 @@ const SCRAPE_INTERVAL: Duration = Duration::from_secs(1);
 impl Workload for Scraper {
     fn slots(&self) -> usize {
         self.members
+    }
+
+    /// The user has not asked for this workload, and a run may end before its first scrape.
+    fn needs_answer(&self) -> bool {
+        self.has_scraped
     }
 
     fn begin(&mut self, clients: &mut dyn Clients) {
@@ -105,6 +112,7 @@ impl Workload for Scraper {
         _: &Outcome,
         clients: &mut dyn Clients,
     ) {
+        self.has_scraped = true;
         // The interval counts from the invocation, so that slow responses do not stretch it.
         clients.wake(slot, scrape.invoked.after(SCRAPE_INTERVAL).max(clients.now()));
     }

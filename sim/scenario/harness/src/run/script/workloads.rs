@@ -168,7 +168,7 @@ fn start(runner: &mut Runner<'_>, kind: &str, workload: Box<dyn Workload>) {
     let (traffic, mut context) = runner.traffic();
     traffic.add(kind, workload, &streams, &mut context);
     if scrapes {
-        let scraper = Scraper { members: context.members };
+        let scraper = Scraper { members: context.members, has_scraped: false };
         traffic.add(MONITOR, Box::new(scraper), &streams, &mut context);
     }
 }

@@ -546,7 +546,10 @@ impl Traffic {
 
     /// Kinds of workloads of which no operation ever succeeded.
     pub fn unanswered(&self) -> Vec<&str> {
-        let silent = self.workloads.iter().filter(|active| !active.is_answered);
+        let silent = self
+            .workloads
+            .iter()
+            .filter(|active| !active.is_answered && active.workload.needs_answer());
         silent.map(|active| active.kind.as_str()).collect()
     }
 

@@ -233,7 +233,7 @@ fn the_directories_of_earlier_versions_open_whole_and_are_then_protected() {
     let releases = std::fs::read_dir(fixtures()).expect("it is there");
     let releases: Vec<_> = releases.map(|entry| entry.expect("it is listed").path()).collect();
     releases.iter().for_each(|release| open_and_compare(release));
-    for first in ["0.2.0", "0.3.0"] {
+    for first in ["0.2.0", "0.3.0", "0.4.0"] {
         assert!(releases.contains(&fixtures().join(first)), "{first} has no fixture");
     }
 }

@@ -130,12 +130,16 @@ fn an_archive_stays_whole_when_a_night_is_added() {
         let stored = Contents::of(&release);
         // The scenarios that are left out are its only red failures.
         let report = add_night(&release, "ci/passed.scenario", 6);
-        let is_gone = |it: &&Value| it["signature"].as_str().unwrap().starts_with("gone in ");
+        let is_gone = |it: &&Value| it["signature"].as_str().unwrap().starts_with("gone");
         let (gone, others): (Vec<_>, Vec<_>) = items(&report["failures"]).iter().partition(is_gone);
         assert!(!gone.is_empty() && others.iter().all(|it| it["fails_the_night"] == false));
         assert_eq!(report["night"]["number"], stored.nights.len() + 1);
         assert_eq!(report["night"]["first_seed"], stored.last_night()["next_seed"]);
-        let failures = stored.failures();
+        let mut failures = stored.failures();
+        // Stored failures of that kind go on tonight, which changes their histories.
+        for (name, history) in failures.extract_if(.., |name, _| name.starts_with("gone")) {
+            assert_eq!(reported(&report, name)["first_night"], history["first_night"], "{name}");
+        }
         assert_eq!(others.len(), failures.len());
         for (name, history) in &failures {
             losses.compare(&release.name, history, reported(&report, name));

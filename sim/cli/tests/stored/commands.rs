@@ -53,9 +53,9 @@ impl Observed {
         assert_eq!(printed.len(), self.printed.len(), "{what}");
         let is_sweep = self.words[0] == "sweep";
         for (then, now) in self.printed.iter().zip(&printed) {
-            // A run's line used to have the judge's verdict, even if the policy then changed it.
-            let judged = now.get("overruled").unwrap_or(&now["verdict"]);
-            assert_eq!(&then["verdict"], judged, "{what}");
+            // Before format 3, a run's line had the judge's verdict, even if the policy changed it.
+            let overruled = now.get("overruled").filter(|_| release.format < 3);
+            assert_eq!(&then["verdict"], overruled.unwrap_or(&now["verdict"]), "{what}");
             assert_eq!(then["signature"], now["signature"], "{what}");
             if release.has_same_runs {
                 assert_eq!(then["trace_hash"], now["trace_hash"], "{what}");

@@ -29,8 +29,12 @@ const DROPPED_FROM_RECORDS: &[Dropped] = &[
     ),
 ];
 
-/// A stored plan as it is written today. These plans have no other former name than `cut`.
-fn upgraded(plan: &str) -> String {
+/// A stored plan as it is written today. Those of the first two formats have no other former name
+/// than `cut`.
+fn upgraded(release: &Release, plan: &str) -> String {
+    if release.format >= 3 {
+        return plan.to_owned();
+    }
     plan.replace(" cut ", " partition ").replace("\ncut ", "\npartition ") + "option lenient\n"
 }
 
@@ -43,7 +47,7 @@ fn records_keep_every_operation_and_event() {
             let stored = fs::read_to_string(&file).unwrap();
             let record = RunRecord::from_json(&stored).expect(&source);
             let mut stored = json(&stored);
-            stored["plan"] = json!(upgraded(stored["plan"].as_str().unwrap()));
+            stored["plan"] = json!(upgraded(&release, stored["plan"].as_str().unwrap()));
             losses.compare(&source, &stored, &json(&record.to_json()));
         }
         let busy = json_file(&release.path("runs/busy.json"));
@@ -56,16 +60,13 @@ fn records_keep_every_operation_and_event() {
 
 #[test]
 fn plans_keep_every_statement() {
-    let mut plans = Vec::new();
     for release in Release::all("plans") {
         for file in release.files("runs", "plan") {
-            plans.push((file.display().to_string(), fs::read_to_string(file).unwrap()));
+            let (source, stored) = (file.display().to_string(), fs::read_to_string(file).unwrap());
+            let (loaded, _) =
+                library::parse(&source, &source, &stored, Context::default().registry).unwrap();
+            assert_eq!(loaded.text(), upgraded(&release, &stored), "{source}");
         }
-    }
-    for (source, stored) in &plans {
-        let (loaded, _) =
-            library::parse(source, source, stored, Context::default().registry).unwrap();
-        assert_eq!(loaded.text(), upgraded(stored), "{source}");
     }
 }
 

@@ -19,7 +19,7 @@ use serde_json::Value;
 use super::{Workdir, text};
 
 /// The builds whose files must stay. Later releases add theirs.
-const BUILDS: [&str; 2] = ["0.2.0-9b1dcd90", "0.3.0-8346cd8ee"];
+const BUILDS: [&str; 3] = ["0.2.0-9b1dcd90", "0.3.0-8346cd8ee", "0.4.0-3454ac99b"];
 
 /// A private copy of the files of one build.
 struct Release {
@@ -28,6 +28,8 @@ struct Release {
     workdir: Workdir,
     /// Whether today's detsim has that build's simulation version, and so must repeat its runs.
     has_same_runs: bool,
+    /// The format of its files.
+    format: u32,
 }
 
 impl Release {
@@ -40,8 +42,9 @@ impl Release {
             compressed_tar(&file).unpack(&workdir.0).unwrap();
             let today = text(&workdir.run(&["--version"]).stdout);
             let [then, now] = [workdir.read("version"), today].map(|it| it.parse::<Build>());
-            let has_same_runs = then.unwrap().simulation == now.unwrap().simulation;
-            Release { name: name.to_owned(), workdir, has_same_runs }
+            let Build { format, simulation, .. } = then.unwrap();
+            let has_same_runs = simulation == now.unwrap().simulation;
+            Release { name: name.to_owned(), workdir, has_same_runs, format }
         };
         let all = Vec::from_iter(files_in(&fixtures, "gz").into_iter().map(unpack));
         for name in BUILDS {

@@ -101,7 +101,7 @@ fn another_user_replays_a_bundle_in_an_empty_root() {
     let again = shell(
         &workdir,
         "cd root; mkdir dev proc; touch dev/null; cp $DETSIM detsim
-         cp --parents -L $(ldd detsim | grep -o '/[^ ]*') .
+         cp --parents -L /etc/ld.so.cache $(ldd detsim | grep -o '/[^ ]*') .
          ! unshare -Urpf --mount-proc=proc sh -c 'mount --bind /dev/null dev/null
              env -i unshare --map-user=4321 --root=. /detsim replay it.bundle --yes'",
     );

@@ -205,11 +205,12 @@ impl Deployment {
                 .header(&format!("a/{name}\t"), &format!("b/{name}\t"))
                 .to_string()
         });
-        let diff: String = diffs.collect();
-        let mut changes = diff.lines().filter(|line| !line.ends_with('\t'));
-        let has_secret = changes
-            .any(|line| line.strip_prefix(['-', '+']).is_some_and(crate::secrets::sets_secret));
-        (!has_secret).then(|| (directory.to_owned(), diff))
+        let diffs = Vec::from_iter(diffs);
+        // The first two lines of a diff name its file.
+        let lines = diffs.iter().flat_map(|diff| diff.lines().skip(2));
+        let has_secret =
+            lines.filter_map(|line| line.strip_prefix(['-', '+'])).any(crate::secrets::sets_secret);
+        (!has_secret).then(|| (directory.to_owned(), diffs.concat()))
     }
 }
 

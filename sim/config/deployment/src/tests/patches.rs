@@ -82,6 +82,7 @@ fn no_patch_quotes_a_secret() {
     for (beside, has_patch) in [
         ("Environment=VAULT_TOKEN=hunter2 ETCD_MAX_WALS=1\nExecStart=/bin/etcd", false),
         ("ExecStart=/bin/etcd --discovery-password hunter2 --max-wals 1", false),
+        ("ExecStart=/bin/etcd --discovery-password hunter2 --max-wals 1\t", false),
         ("ExecStart=/bin/etcd --discovery-password hunter2 \\\n  --max-wals 1", true),
         ("ExecStart=/bin/etcd --initial-cluster-token=my-token --max-wals 1", true),
     ] {

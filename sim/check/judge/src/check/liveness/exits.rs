@@ -2,6 +2,8 @@
 //! scenario expects it, or if its error matches something that the harness did, such as an injected
 //! disk error. A panic is never allowed.
 
+use std::time::Duration;
+
 use detsim_record::{CheckReport, Exemption, History, ProcessExit, Rule};
 use detsim_spec::exits::{exemption, is_torn_wal};
 
@@ -47,8 +49,7 @@ pub(in crate::check) fn check(history: &History, withheld: &[Exemption]) -> Chec
 
 /// Whether the process that has exited is etcd, and has not answered any request.
 fn is_of_starting_etcd(history: &History, exit: &ProcessExit) -> bool {
-    let process =
-        history.processes.iter().rfind(|it| it.member == exit.member && it.started < exit.at);
+    let process = history.process_at(exit.member, exit.at.before(Duration::from_nanos(1)));
     process.is_some_and(|process| {
         let mut answered = history.sent_to(exit.member).filter(|it| it.has_succeeded());
         process.release.is_some()

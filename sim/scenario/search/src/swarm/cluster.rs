@@ -65,6 +65,7 @@ impl Swarm {
         // function of etcd.
         let without = [&LOSSES[..], &["reconfigure", "stall"], &load.without].concat();
         let mut given = ProfileLines { members: names(1..=cluster.members), without, ..load };
+        given.nemeses.retain(|nemesis| !given.without.contains(&&*nemesis.kind));
         let mut families = Lineup::families(&mut stream, self.scale, cluster.members);
         families.retain(|family| self.faults_of(family, seed, &given).is_some());
         for family in families.into_iter().take(*stream.pick(&[2, 3])) {

@@ -128,8 +128,10 @@ fn a_failure_has_one_name_and_one_sentence_everywhere() {
 #[test]
 fn a_restore_that_fails_is_not_said_to_have_happened() {
     let workdir = Workdir::new("wording-failed-restore");
-    for (wipe, is_said) in [("wipe", true), ("", false)] {
-        let restore = format!("kill all\nrestore all {wipe} from=b\nstart all\n");
+    let (succeeds, fails) = ("restore all wipe from=b\n", "restore all from=b\n");
+    let fails_later = format!("{succeeds}restore all wipe from=b mark-compacted\n");
+    for (restores, is_said) in [(succeeds, true), (fails, false), (&fails_later, false)] {
+        let restore = format!("kill all\n{restores}start all\n");
         let scenario = format!("cluster n1\nstart all\nsave b\n{restore}get a; expect value=1\n");
         workdir.write("it.scenario", &scenario);
         let said = text(&workdir.run(&["replay", "it.scenario", "--seed", "1"]).stdout);

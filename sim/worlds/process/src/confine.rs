@@ -13,18 +13,30 @@ use detsim_world::{Launch, WorldError};
 use crate::{NAME, ProcessWorld, io_error};
 
 const LOG_OUTPUTS: &str = "log-outputs";
+/// The flags that say where members find each other.
+const DISCOVERY: [&str; 4] =
+    ["discovery", "discovery-endpoints", "discovery-proxy", "discovery-srv"];
 
-/// The URLs in a flag, in lower case.
+/// The URLs in a flag, in lower case. One may lack its scheme, as the endpoints of a discovery do.
 pub fn urls((name, value): &(String, String)) -> impl Iterator<Item = String> {
-    let has_urls = name.ends_with("-urls")
-        || ["initial-cluster", "discovery", "discovery-endpoints"].contains(&name.as_str());
-    value.split([',', '=']).filter(move |_| has_urls).map(|url| url.trim().to_ascii_lowercase())
+    let has_names = name == "initial-cluster";
+    let has_urls = has_names
+        || name.ends_with("-urls")
+        || name.ends_with("tracing-address")
+        || DISCOVERY.contains(&name.as_str());
+    let items = value.split(',').filter(move |_| has_urls);
+    let urls = items.filter_map(move |item| match has_names {
+        true => item.split_once('=').map(|(_, url)| url),
+        false => Some(item),
+    });
+    urls.map(|url| url.trim().to_ascii_lowercase())
 }
 
 /// The host of a URL, if that may be another machine: a name that may resolve, or an IPv6 address
 /// that is not this machine's. IPv4 addresses are moved to loopback instead.
 fn foreign_host(url: &str) -> Option<&str> {
-    let (_, rest) = url.split_once("://")?;
+    // gRPC writes a target as `dns:///host`.
+    let rest = url.split_once("://").map_or(url, |(_, rest)| rest.trim_start_matches('/'));
     let address = rest.split('/').next()?;
     let host =
         address.rsplit_once(':').filter(|_| !address.ends_with(']')).map_or(address, |it| it.0);
@@ -39,16 +51,11 @@ fn foreign_host(url: &str) -> Option<&str> {
 /// A URL for a request, which cannot be refused as a flag can. Members fail to resolve its host, if
 /// that may be another machine.
 pub fn unreachable_if_foreign(url: &str) -> String {
-    foreign_host(url).map_or_else(
-        || url.to_owned(),
-        |host| {
-            url.replacen(
-                &format!("//{host}"),
-                &format!("//{}..invalid", host.replace(['[', ']', ':'], "-")),
-                1,
-            )
-        },
-    )
+    // A member rejects a URL without a scheme, and does not dial it.
+    let Some((scheme, rest)) = url.split_once("://") else { return url.to_owned() };
+    let Some(host) = foreign_host(url) else { return url.to_owned() };
+    let invalid = format!("{}..invalid", host.replace(['[', ']', ':'], "-"));
+    format!("{scheme}://{}", rest.replacen(host, &invalid, 1))
 }
 
 /// The value that a server uses for a flag. If the flag is repeated, that is the last one.
@@ -89,7 +96,7 @@ pub fn check(flags: &Flags) -> Result<(), WorldError> {
 pub fn variables(launch: &Launch) -> Result<Vec<(String, String)>, WorldError> {
     for (name, value) in launch.variables() {
         let is_confined_flag = |flag: String| {
-            ["-dir", "-urls", "-file"].iter().any(|ending| flag.ends_with(ending))
+            ["-dir", "-urls", "-file", "-address"].iter().any(|ending| flag.ends_with(ending))
                 || flag.starts_with("discovery")
                 || ["name", "initial-cluster", LOG_OUTPUTS].contains(&flag.as_str())
         };
@@ -192,6 +199,20 @@ mod tests {
         ] {
             assert!(!is_passed_on(url), "{url}");
             assert_eq!(foreign_host(&unreachable_if_foreign(url)), None, "{url}");
+        }
+    }
+
+    #[test]
+    fn an_endpoint_without_a_scheme_leads_to_no_other_machine() {
+        let is_passed_on = |endpoints: &str| {
+            check(&vec![("discovery-endpoints".to_owned(), endpoints.to_owned())]).is_ok()
+        };
+        assert!(is_passed_on("10.0.0.1:2379,localhost:2379") && is_passed_on(""));
+        for endpoints in ["db.example:2379", "10.0.0.1:2379,db:2379", "dns:///db", "[fe80::1]:1"] {
+            assert!(!is_passed_on(endpoints), "{endpoints}");
+        }
+        for flag in ["discovery-srv", "distributed-tracing-address"] {
+            assert!(check(&vec![(flag.to_owned(), "db.example".to_owned())]).is_err(), "{flag}");
         }
     }
 

@@ -35,18 +35,22 @@ pub fn may_hold_secret(line: &str) -> bool {
     let names = line.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '-');
     let mut flags = names.map(|name| name.trim_start_matches('-').trim_start_matches("etcd-"));
     let has = |flag: &str, words: &[&str]| words.iter().any(|word| flag.contains(word));
-    (line.contains("://") && line.contains('@'))
+    may_hold_login(&line)
         || flags.any(|flag| has(flag, SECRET_WORDS) || (!is_flag(flag) && has(flag, SUSPECT_WORDS)))
+}
+
+/// Whether a text may have a URL with a user and a password.
+fn may_hold_login(text: &str) -> bool {
+    text.contains("://") && text.contains('@')
 }
 
 /// Whether a line gives a value to a setting that is named like a credential. Unlike
 /// [`may_hold_secret`], it does not take a value such as `server-key.pem` for such a name.
 pub fn sets_secret(line: &str) -> bool {
     line.split_whitespace().any(|word| {
-        let has_login = word.contains("://") && word.contains('@');
         let is_name = word.trim_start_matches(['"', '\'', '[']).starts_with('-');
         let names = word.rfind(['=', ':']).map(|end| &word[..end]).or(is_name.then_some(word));
-        has_login || names.is_some_and(may_hold_secret)
+        may_hold_login(word) || names.is_some_and(may_hold_secret)
     })
 }
 

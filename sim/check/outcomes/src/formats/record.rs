@@ -3,6 +3,8 @@
 //! Use this instead of `serde_json`, whose generic code is large, and would be compiled again in
 //! each crate.
 
+use std::io::{self, BufWriter, Write};
+
 use detsim_record::{
     Build, Caveat, Certainty, Environment, Evidence, Finding, History, Internals, Label, Observed,
     Policy, Remark, RunRecord, Situation, Source, Verdict,
@@ -15,15 +17,25 @@ use super::{features, has_former_names, names, notes, script};
 
 /// The JSON form of a record.
 pub trait Json: Sized {
+    /// Writes the record as JSON, without building that in memory first.
+    fn write_json(&self, output: &mut dyn Write) -> io::Result<()>;
+
     /// The record as JSON.
-    fn to_json(&self) -> String;
+    fn to_json(&self) -> String {
+        let mut bytes = Vec::new();
+        self.write_json(&mut bytes).expect("a record is plain data with text for keys");
+        String::from_utf8(bytes).expect("JSON is UTF-8")
+    }
+
     /// Reads what `to_json` wrote, also in an earlier format. The error names line and column.
     fn from_json(text: &str) -> serde_json::Result<Self>;
 }
 
 impl Json for RunRecord {
-    fn to_json(&self) -> String {
-        serde_json::to_string(self).expect("a record is plain data with text for keys")
+    fn write_json(&self, output: &mut dyn Write) -> io::Result<()> {
+        let mut buffered = BufWriter::with_capacity(1 << 16, output);
+        serde_json::to_writer(&mut buffered, self)?;
+        buffered.flush()
     }
 
     fn from_json(text: &str) -> serde_json::Result<RunRecord> {

@@ -1,8 +1,10 @@
 //! Writes files atomically, and copies directories.
 
 use std::fs::{self, File};
-use std::io::{self, BufWriter, Write};
+use std::io::{self, Write};
 use std::path::Path;
+
+use detsim::Json;
 
 use crate::engine::{About, Usage};
 
@@ -55,14 +57,9 @@ pub fn write(path: &Path, contents: impl AsRef<[u8]>) -> Result<(), Usage> {
     write_atomically(path, |file| file.write_all(contents.as_ref()), |_| Ok(())).in_file(path)
 }
 
-/// Like [`write`], for JSON that is too large to be built in memory first.
-pub(super) fn write_json(path: &Path, value: &impl serde::Serialize) -> Result<(), Usage> {
-    let fill = |file: &mut File| {
-        let mut buffered = BufWriter::with_capacity(1 << 16, file);
-        serde_json::to_writer(&mut buffered, value)?;
-        buffered.flush()
-    };
-    write_atomically(path, fill, |_| Ok(())).in_file(path)
+/// Like [`write`], for a record, which may be too large to be built in memory first.
+pub(super) fn write_json(path: &Path, record: &impl Json) -> Result<(), Usage> {
+    write_atomically(path, |file| record.write_json(file), |_| Ok(())).in_file(path)
 }
 
 /// Like [`write`], but the new content has reached the disk on return. After a power loss at any

@@ -50,10 +50,13 @@ page() {
 }
 
 mkdir -p "$root/docs/pictures"
+# As root, Chromium does not start with its sandbox.
+as_root=()
+[ "$(id -u)" -ne 0 ] || as_root=(--no-sandbox)
 for document in "${documents[@]}"; do
     for name in $(sed -n 's|^!\[.*pictures/\(.*\)\.png)$|\1|p' "$document"); do
         page "$name" "$document"
-        "${CHROMIUM:-chromium}" --headless --no-sandbox --disable-gpu --hide-scrollbars \
+        "${CHROMIUM:-chromium}" --headless "${as_root[@]}" --disable-gpu --hide-scrollbars \
             --disable-background-networking --disable-component-update --no-first-run \
             --user-data-dir="$work/profile" --window-size=1280,1000 \
             --screenshot="$root/docs/pictures/$name.png" "file://$work/$name.html" 2>/dev/null

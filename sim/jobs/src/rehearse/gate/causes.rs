@@ -50,7 +50,19 @@ struct Compared {
 
 impl Causes<'_> {
     /// Adds a failure of the new files to the cause that it has, if the change is to blame.
-    pub fn explain(&mut self, symptom: &Symptom<'_>, mut effect: Effect) -> Explained {
+    pub fn explain(&mut self, symptom: &Symptom<'_>, effect: Effect) -> Explained {
+        let explained = self.explain_exactly(symptom, effect.clone());
+        // The wider symptom comes second, so that a crash of the old files hides no new one.
+        if let Explained::Not(Finding::Rare | Finding::Suspicious) = explained
+            && let Some(wider) = symptom.widened()
+            && let traced @ Explained::By(_) = self.explain_exactly(&wider, effect)
+        {
+            return traced;
+        }
+        explained
+    }
+
+    fn explain_exactly(&mut self, symptom: &Symptom<'_>, mut effect: Effect) -> Explained {
         let index = if let Some(index) = self.obvious(symptom) {
             index
         } else {

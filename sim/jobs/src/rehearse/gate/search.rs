@@ -7,6 +7,7 @@ use detsim_outcomes::run_summary::RunSummary;
 use detsim_record::Verdict;
 use detsim_reports::rehearsal::{Effect, Replay};
 
+use super::symptoms::Likeness;
 use super::{Gate, Symptom};
 use crate::engine::case::draw;
 use crate::engine::paths::tidy_path;
@@ -36,7 +37,8 @@ pub(crate) fn symptom_of(run: &RunSummary, name: String) -> (Symptom<'static>, E
         rates: None,
     };
     let (scenario, signature) = (tidy_path(&run.scenario), run.failure().to_owned());
-    (Symptom::Run { scenario, seed: run.seed, signature, verdict: run.verdict }, effect)
+    let (seed, verdict) = (run.seed, run.verdict);
+    (Symptom::Run { scenario, seed, signature, verdict, least: Likeness::Same }, effect)
 }
 
 impl Gate<'_> {

@@ -21,14 +21,30 @@ use crate::sweep::add_expectations;
 /// Says whether a scenario is too slow in a world. `None` if that cannot be told.
 pub type IsSlow<'a> = &'a dyn Fn(&Loaded, &Choice) -> Option<bool>;
 
+/// How much a run's failure is like the one that is sought.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Likeness {
+    None,
+    /// The verdict is the same, as for two crashes with different messages.
+    Verdict,
+    Same,
+}
+
+impl From<bool> for Likeness {
+    fn from(is_same: bool) -> Likeness {
+        if is_same { Likeness::Same } else { Likeness::None }
+    }
+}
+
 /// A failure of the new files.
 pub enum Symptom<'a> {
     /// A mistake that reading the files has shown.
     Read(Step, Concern),
     /// The run of a step has failed with this verdict, or a worse one.
     Step { step: Step, verdict: Verdict, seed: u64, is_aged: bool },
-    /// A scenario has failed. If it is a generator, this seed has drawn its script.
-    Run { scenario: String, seed: u64, signature: String, verdict: Verdict },
+    /// A scenario has failed. If it is a generator, this seed has drawn its script. Another run
+    /// has this failure if its own has at least the likeness `least`.
+    Run { scenario: String, seed: u64, signature: String, verdict: Verdict, least: Likeness },
     /// A scenario has become slower.
     Slow { scenario: String, is_slow: IsSlow<'a> },
 }
@@ -46,7 +62,27 @@ impl Symptom<'_> {
         matches!(self, Symptom::Step { .. } | Symptom::Run { .. })
     }
 
-    /// Equal symptoms have equal keys.
+    /// For a crash with one message, any crash in its scenario. A damaged file, for example, crashes
+    /// etcd in many places, each of them rarely.
+    pub fn widened(&self) -> Option<Symptom<'static>> {
+        let Symptom::Run { scenario, seed, signature, verdict, least } = self else { return None };
+        (*verdict == Verdict::Crash && *least == Likeness::Same).then(|| Symptom::Run {
+            scenario: scenario.clone(),
+            seed: *seed,
+            signature: signature.clone(),
+            verdict: *verdict,
+            least: Likeness::Verdict,
+        })
+    }
+
+    fn is_shown_by(&self, likeness: Likeness) -> bool {
+        match self {
+            Symptom::Run { least, .. } => likeness >= *least,
+            _ => likeness == Likeness::Same,
+        }
+    }
+
+    /// Symptoms with equal keys share their runs.
     fn key(&self) -> String {
         match self {
             Symptom::Read(step, concern) => format!("{step:?} {}", concern.why.text),
@@ -72,8 +108,8 @@ pub struct Trials<'a> {
     pub known: RefCell<BTreeMap<(Vec<String>, String), Runs>>,
 }
 
-/// For each seed, whether its run has a failure. `None` stands for an undecided run.
-type Runs = Vec<Option<bool>>;
+/// For each seed, how much its run is like a failure. `None` stands for an undecided run.
+type Runs = Vec<Option<Likeness>>;
 
 fn has_time() -> bool {
     !budget::is_spent() && !interrupt::is_requested()
@@ -96,10 +132,11 @@ impl Trials<'_> {
             };
             runs.extend(more);
             // A step that does not apply to this version has no runs.
-            runs.resize(needed as usize, Some(false));
+            runs.resize(needed as usize, Some(Likeness::None));
             self.known.borrow_mut().insert(key, runs.clone());
         }
-        Some(Count::of(runs.into_iter().cycle().take(seeds as usize)))
+        let runs = runs.into_iter().map(|run| run.map(|it| symptom.is_shown_by(it)));
+        Some(Count::of(runs.cycle().take(seeds as usize)))
     }
 
     /// `None` if the version cannot be tried, or time has run out.
@@ -123,7 +160,7 @@ impl Trials<'_> {
                         && it.is_fatal >= concern.is_fatal
                         && old.iter().all(|old| !old.is_like(it) || (it.is_fatal && !old.is_fatal))
                 };
-                return Some(vec![Some(concerns(subject).iter().any(is_same))]);
+                return Some(vec![Some(concerns(subject).iter().any(is_same).into())]);
             }
             &Symptom::Step { step, verdict, is_aged, .. } => {
                 subject.is_aged = is_aged;
@@ -137,30 +174,38 @@ impl Trials<'_> {
                     shared: choice,
                     files: Files::None,
                 };
-                Round::failing_seeds(stage, subject, step, verdict).ok()
+                let runs = Round::failing_seeds(stage, subject, step, verdict).ok();
+                runs.map(|all| all.into_iter().map(|run| run.map(Likeness::from)).collect())
             }
-            Symptom::Run { scenario, seed, signature: sought, verdict } => {
-                let is_same = |scenario: &Loaded, record: RunRecord| {
+            Symptom::Run { scenario, seed, signature: sought, verdict, .. } => {
+                let compare = |scenario: &Loaded, record: RunRecord| {
                     let mut summary = RunSummary::of(&record);
                     add_expectations(&mut summary, scenario, &record);
-                    let is_same = |run: &RunSummary| {
-                        is_same_failure((run.failure(), run.verdict), (sought, *verdict))
+                    let likeness = |run: &RunSummary| {
+                        if is_same_failure((run.failure(), run.verdict), (sought, *verdict)) {
+                            Likeness::Same
+                        } else if run.verdict == *verdict {
+                            Likeness::Verdict
+                        } else {
+                            Likeness::None
+                        }
                     };
-                    let has_failure = summary.by_failure().iter().any(is_same);
-                    (has_failure || record.verdict.is_decided()).then_some(has_failure)
+                    let best = summary.by_failure().iter().map(likeness).max();
+                    let best = best.unwrap_or(Likeness::None);
+                    (best == Likeness::Same || record.verdict.is_decided()).then_some(best)
                 };
                 let drawn = self.scenario(version, scenario).and_then(|(loaded, choice)| {
                     Some((draw(&choice, &loaded, *seed).ok()?.into_owned(), choice))
                 });
                 drawn.map(|(ref scenario, ref choice)| {
-                    let work = |seed| is_same(scenario, Case { scenario, seed, choice }.run());
+                    let work = |seed| compare(scenario, Case { scenario, seed, choice }.run());
                     let mut pool = context.workers().begin(Goal::default());
                     pool.map(seeds.iter(), work, |_| false)
                 })
             }
             Symptom::Slow { scenario, is_slow } => {
                 let (loaded, choice) = self.scenario(version, scenario)?;
-                return is_slow(&loaded, choice.of(scenario)).map(|it| vec![Some(it)]);
+                return is_slow(&loaded, choice.of(scenario)).map(|it| vec![Some(it.into())]);
             }
         };
         runs.filter(|_| has_time())

@@ -268,7 +268,7 @@ impl Choice {
     /// Adds a warning that a run of `plan` will not repeat the recorded one.
     pub(crate) fn warn_of_difference(&mut self, plan: &Loaded, why: &str) {
         let name = &plan.name;
-        self.warnings.push(format!("this run will differ from the one recorded in {name}: {why}"));
+        self.warnings.push(format!("this run may differ from the one recorded in {name}: {why}"));
     }
 
     /// Returns a remark if this is not the world or the release that a file names.

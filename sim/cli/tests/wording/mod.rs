@@ -129,7 +129,7 @@ fn a_failure_has_one_name_and_one_sentence_everywhere() {
 fn a_restore_that_fails_is_not_said_to_have_happened() {
     let workdir = Workdir::new("wording-failed-restore");
     let (succeeds, fails) = ("restore all wipe from=b\n", "restore all from=b\n");
-    let fails_later = format!("{succeeds}restore all wipe from=b mark-compacted\n");
+    let fails_later = format!("{succeeds}start n1 wipe\nwait 2s\nkill n1\n{fails}");
     for (restores, is_said) in [(succeeds, true), (fails, false), (&fails_later, false)] {
         let restore = format!("kill all\n{restores}start all\n");
         let scenario = format!("cluster n1\nstart all\nsave b\n{restore}get a; expect value=1\n");

@@ -64,13 +64,13 @@ impl Control<'_> {
             self.note_forced_cluster(index);
         }
         let Cluster { members, faults, .. } = &mut *self.cluster;
-        if let Some(before) = &members[index].launch {
-            if before.flag("data-dir") != launch.flag("data-dir") {
-                faults.record(FaultEvent::Elsewhere(index));
-            }
-            if is_wiped {
-                faults.record(FaultEvent::Wiped(index));
-            }
+        let before = members[index].launch.as_ref();
+        if before.is_some_and(|before| before.flag("data-dir") != launch.flag("data-dir")) {
+            faults.record(FaultEvent::Elsewhere(index));
+        }
+        // A restored member has data before its first start.
+        if is_wiped && (before.is_some() || members[index].disk.is_initialized) {
+            faults.record(FaultEvent::Wiped(index));
         }
         faults.record(FaultEvent::Started(index));
         if is_wiped {

@@ -66,6 +66,8 @@ pub fn last_value<'a>(flags: &'a Flags, flag: &str) -> Option<&'a str> {
 /// Refuses the flags whose paths cannot be moved to a member's disk.
 pub fn check(flags: &Flags) -> Result<(), WorldError> {
     let is_socket = |url: String| url.starts_with("unix:") || url.starts_with("unixs:");
+    // A placeholder, such as `${n1.peer}`, is checked again at the start, when it has its value.
+    let is_final = |host: &str| !host.starts_with("${");
     for flag @ (name, value) in flags {
         let why = match name.as_str() {
             "config-file" if !value.is_empty() => {
@@ -77,7 +79,7 @@ pub fn check(flags: &Flags) -> Result<(), WorldError> {
             _ if urls(flag).any(is_socket) => {
                 "a Unix socket could be outside the member's directory"
             }
-            _ if urls(flag).any(|url| foreign_host(&url).is_some()) => {
+            _ if urls(flag).any(|url| foreign_host(&url).is_some_and(is_final)) => {
                 "a host name or an IPv6 address may belong to another machine"
             }
             _ if !flags::is_flag(name) && !name.ends_with("-dir") && value.contains('/') => {
@@ -207,7 +209,7 @@ mod tests {
         let is_passed_on = |endpoints: &str| {
             check(&vec![("discovery-endpoints".to_owned(), endpoints.to_owned())]).is_ok()
         };
-        assert!(is_passed_on("10.0.0.1:2379,localhost:2379") && is_passed_on(""));
+        assert!(is_passed_on("10.0.0.1:2379,localhost:2379,${n1.client}") && is_passed_on(""));
         for endpoints in ["db.example:2379", "10.0.0.1:2379,db:2379", "dns:///db", "[fe80::1]:1"] {
             assert!(!is_passed_on(endpoints), "{endpoints}");
         }

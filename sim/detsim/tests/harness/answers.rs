@@ -419,6 +419,14 @@ fn etcd_may_refuse_a_valid_token_only_on_a_follower_right_after_the_login_or_in_
     assert_eq!(verdict("get k via=follower", "3.7.5"), Verdict::Passed);
     assert_eq!(verdict("get k via=follower", ""), Verdict::Safety);
     assert_eq!(verdict("get k via=leader", "3.7.5"), Verdict::Safety);
+    // A request that goes through the log shows that the follower has applied the login.
+    assert_eq!(
+        verdict(
+            "user list via=n1\nuser list via=n2\nuser list via=n3\nget k via=follower",
+            "3.7.5"
+        ),
+        Verdict::Safety
+    );
     // etcd discards its tokens when it shuts down, but it cannot foresee a kill.
     assert_eq!(verdict("get k via=leader\nstop leader", "3.7.5"), Verdict::Passed);
     assert_eq!(verdict("get k via=leader\nkill leader", "3.7.5"), Verdict::Safety);
@@ -677,6 +685,36 @@ fn the_first_addition_of_a_member_cannot_repeat_a_removed_id() {
         last(history).call = Call::MemberAdd { peer_urls, is_learner: true };
         fails("member not found")(history);
     });
+}
+
+#[test]
+fn no_login_is_refused_after_authentication_was_disabled() {
+    let lines = "user add root password=a\nuser grant root root\nauth enable\n\
+                 login root password=a\nauth disable\nrestart n1\nexpect n1 ready\nget k\n\
+                 member-update n1 urls=${n1.peer}";
+    for text in ["invalid auth token", "user name is empty"] {
+        is_found(lines, "authorization/denied", fails(text));
+    }
+}
+
+#[test]
+fn a_member_that_was_never_removed_is_found() {
+    let lines = "member-update n1 urls=${n1.peer}\nmember-update n1 urls=${n1.peer}";
+    is_found(lines, "answers/false-error", fails("member not found"));
+}
+
+#[test]
+fn the_raft_index_of_a_members_snapshots_does_not_fall() {
+    is_found("put k a\nsave monday\nsave tuesday", "answers/wrong-field", |history| {
+        let Body::Snapshot { index, .. } = &mut reply(history).body else { panic!() };
+        *index -= 1;
+    });
+}
+
+#[test]
+fn a_member_has_reached_the_revision_that_it_has_compacted() {
+    let lines = "put k a\nput k b\ncompact\nwatch k rev=2 for=1s; expect error \"compacted\"";
+    is_found(lines, "answers/wrong-field", |history| reply(history).header.revision = 1);
 }
 
 #[test]

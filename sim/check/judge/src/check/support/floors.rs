@@ -12,6 +12,8 @@ pub(in crate::check) struct Floor {
     pub compact_revision: i64,
     pub commit_index: u64,
     pub applied_index: u64,
+    /// The raft index in the process's database.
+    pub saved_index: u64,
     /// The process has applied everything that was acknowledged before this moment.
     pub current_at: Moment,
 }
@@ -73,6 +75,7 @@ impl Floor {
             compact_revision: self.compact_revision.max(other.compact_revision),
             commit_index: self.commit_index.max(other.commit_index),
             applied_index: self.applied_index.max(other.applied_index),
+            saved_index: self.saved_index.max(other.saved_index),
             current_at: self.current_at.max(other.current_at),
         }
     }
@@ -88,6 +91,14 @@ fn shown(operation: &Operation) -> Option<Floor> {
         (_, &Body::Status { raft_index, raft_applied_index, .. }) => {
             floor.commit_index = raft_index;
             floor.applied_index = raft_applied_index;
+        }
+        // A snapshot that took no time is a file that the runner has only seen.
+        (_, &Body::Snapshot { index, .. }) if operation.invoked < operation.completed => {
+            return Some(Floor { commit_index: index, saved_index: index, ..Floor::default() });
+        }
+        // These go through the log.
+        (Call::Auth(_) | Call::Authenticate { .. }, _) => {
+            return Some(Floor { current_at: operation.invocation(), ..Floor::default() });
         }
         (
             Call::Range(_)

@@ -68,7 +68,7 @@ pub(super) fn check(known: &Known<'_>, operation: &Operation, text: &str) -> Fit
     } else if text.ends_with("unhealthy cluster") || text.ends_with("not enough started members") {
         return members::check_quorum_refusal(known, operation);
     } else if text.ends_with("member not found") {
-        return members::check_removed_id(known, operation);
+        return members::check_absent_id(known, operation);
     } else if text == NOT_LEADER {
         let states = known.raft_states(operation);
         require!(

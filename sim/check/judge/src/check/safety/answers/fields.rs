@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use detsim_record::{
     AlarmEntry, Blob, Body, Call, ConcurrencyCall, Header, KeyValue, Observation, Operation,
-    Release, Reply,
+    Release, Reply, WatchMessage,
 };
 use detsim_spec::describe;
 use detsim_spec::model::Span;
@@ -159,6 +159,19 @@ pub(super) fn check_newest_revision(known: &Known<'_>, operation: &Operation, sh
          revision {floor}"
     );
     check_revision_exists(known, operation, shown)
+}
+
+/// Checks the headers with which a watch has ended as compacted. They need not have a revision, but
+/// a member has reached the revision that it has compacted.
+pub(super) fn check_compacted_watch(watch: &Operation, last: &WatchMessage) -> Fit {
+    let compacted = last.compact_revision;
+    for shown in watch.reply().map(|it| it.header.revision).into_iter().chain([last.revision]) {
+        require!(
+            shown == 0 || compacted <= shown,
+            "the response's header has revision {shown}, but the member had compacted {compacted}"
+        );
+    }
+    Ok(())
 }
 
 /// Checks that a revision can have existed by the end of the operation.
@@ -385,6 +398,11 @@ fn check_snapshot(known: &Known<'_>, operation: &Operation, revision: i64, index
     require!(
         index > 0 || known.history.processes.is_empty() || minor.is_some_and(|it| it < 5),
         "the snapshot has no raft index"
+    );
+    let saved = known.floors.before(operation).saved_index;
+    require!(
+        saved <= index,
+        "the snapshot has raft index {index}, but an earlier one of that member had {saved}"
     );
     if let Some(log) = known.log {
         let (_, most) = log.own_indexes(operation);

@@ -40,6 +40,8 @@ pub(in crate::check) struct Known<'a> {
     hosts: BTreeMap<MemberIndex, BTreeSet<(u64, u64)>>,
     /// Whether the cluster has had the same members for the whole run.
     pub(super) has_fixed_members: bool,
+    /// The same, except that their URLs and roles may have changed.
+    pub(super) has_fixed_identities: bool,
     /// For each lease ID, the keys that were ever attached to the lease.
     attached: OnceCell<BTreeMap<i64, BTreeSet<Blob>>>,
     /// The answered Status requests, in order.
@@ -88,7 +90,9 @@ impl<'a> Known<'a> {
         let mut terms = Vec::from_iter(states.map(|it| (it.at, it.term)));
         // The states are in time order. Keep only those that raise the highest term so far.
         terms.dedup_by(|(_, next), (_, highest)| next <= highest);
-        let has_fixed_members = has_fixed_members(history, &changes);
+        let has_fixed_identities = has_fixed_identities(history, &changes);
+        let has_fixed_members =
+            has_fixed_identities && !changes.iter().any(|it| it.call.is_membership_change());
         let identities = if has_fixed_members { identities(history) } else { None };
         Known {
             history,
@@ -103,6 +107,7 @@ impl<'a> Known<'a> {
             terms,
             hosts,
             has_fixed_members,
+            has_fixed_identities,
             attached: OnceCell::new(),
             statuses,
         }
@@ -260,13 +265,13 @@ impl<'a> Known<'a> {
 }
 
 /// Whether no request, replaced data directory or flag can have changed the set of members.
-fn has_fixed_members(history: &History, changes: &[&Operation]) -> bool {
+fn has_fixed_identities(history: &History, changes: &[&Operation]) -> bool {
     let processes = &history.facts().processes;
     let clusters = history
         .processes
         .iter()
         .map(|it| (it.flag("initial-cluster"), it.flag("initial-cluster-token")));
-    !changes.iter().any(|it| it.call.is_membership_change())
+    !changes.iter().any(|it| matches!(it.call, Call::MemberAdd { .. } | Call::MemberRemove { .. }))
         && processes.data_changes.is_empty()
         && processes.forced().next().is_none()
         && BTreeSet::from_iter(clusters).len() == 1

@@ -193,10 +193,28 @@ pub(super) fn check_quorum_refusal(known: &Known<'_>, operation: &Operation) -> 
     Ok(())
 }
 
+/// Checks that the member which a request names can have been absent.
+pub(super) fn check_absent_id(known: &Known<'_>, operation: &Operation) -> Fit {
+    let (Call::MemberRemove { id } | Call::MemberUpdate { id, .. } | Call::MemberPromote { id }) =
+        operation.call
+    else {
+        return check_removed_id(known, operation);
+    };
+    let is_listed = matches!(
+        known.first_list.and_then(|it| it.body()),
+        Some(Body::Members { members, .. }) if members.iter().any(|it| it.id == id)
+    );
+    require!(
+        !(is_listed && known.has_fixed_identities),
+        "member {id:x} is in the member list, and no member was ever added or removed"
+    );
+    Ok(())
+}
+
 /// Checks an addition that failed with "member not found", which means that the new member's ID is
 /// that of a removed one. An ID is a hash of the peer URLs and the time, so a member with the same
 /// URLs must have been added before, and some member removed.
-pub(super) fn check_removed_id(known: &Known<'_>, operation: &Operation) -> Fit {
+fn check_removed_id(known: &Known<'_>, operation: &Operation) -> Fit {
     let Call::MemberAdd { peer_urls, .. } = &operation.call else { return Ok(()) };
     let urls = BTreeSet::from_iter(peer_urls);
     let is_same = |call: &Call| matches!(call, Call::MemberAdd { peer_urls, .. } if BTreeSet::from_iter(peer_urls) == urls);

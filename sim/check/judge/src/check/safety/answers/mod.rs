@@ -99,6 +99,10 @@ pub(in crate::check) fn check(store: &Store<'_>, known: &Known<'_>) -> CheckRepo
             }
         }
     }
+    for watched in history.watched.iter().filter(|it| it.message.compact_revision > 0) {
+        let watch = history.operation(watched.op);
+        judge(Rule::WrongField, watch, fields::check_compacted_watch(watch, &watched.message));
+    }
     gaps::list(store, known, &mut report);
     if waits.has_skipped_turn {
         report.gap(Gap::RepeatedLock);

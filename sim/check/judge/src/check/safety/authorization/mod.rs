@@ -25,7 +25,7 @@ use detsim_record::{
 use detsim_spec::deadlines::CLOCK_RESOLUTION;
 use detsim_spec::errors::{NO_USER, bare};
 use detsim_spec::model::users::{Need, Users};
-use detsim_spec::outcomes::{DENIED, OLD_AUTH_REVISION};
+use detsim_spec::outcomes::{DENIED, INVALID_TOKEN, OLD_AUTH_REVISION};
 use detsim_spec::permissions::{Fit, Required};
 
 use self::explain::Case;
@@ -364,10 +364,30 @@ impl<'a> Authorization<'a> {
                 let holds = |users: &Users| callers.contains(&None) == users.is_enabled;
                 let from = self.applied_up_to(case.operation).min(case.from);
                 let what = "was refused because the request named no user";
-                self.check_and_report(Case { from, ..case }, Rule::Denied, what, &holds, report);
+                let case = Case { from, ..case };
+                if self.check_and_report(case, Rule::Denied, what, &holds, report) {
+                    self.judge_need_of_login(case, report);
+                }
             }
+            INVALID_TOKEN => self.judge_need_of_login(case, report),
             OLD_AUTH_REVISION => self.judge_outdated(case, report),
             _ => {}
+        }
+    }
+
+    /// Checks that authentication may have been on for a member that has refused a request's login.
+    fn judge_need_of_login(&self, case: Case<'_>, report: &mut Report) {
+        // The leader decides these calls, and may be behind the member.
+        let is_forwarded = matches!(
+            case.operation.call,
+            Call::MemberPromote { .. } | Call::LeaseKeepAlive { .. } | Call::LeaseTimeToLive { .. }
+        );
+        // Some releases before 3.6 look at a token even while authentication is off.
+        let minor = self.history.process_of(case.operation).and_then(|it| it.minor());
+        if !is_forwarded && minor.is_none_or(|it| it >= 6) {
+            let case = Case { from: self.applied_up_to(case.operation).min(case.from), ..case };
+            let what = "was refused for its login, although authentication was off";
+            self.check_and_report(case, Rule::Denied, what, &|users| users.is_enabled, report);
         }
     }
 

@@ -715,6 +715,14 @@ fn the_raft_index_of_a_members_snapshots_does_not_fall() {
 fn a_member_has_reached_the_revision_that_it_has_compacted() {
     let lines = "put k a\nput k b\ncompact\nwatch k rev=2 for=1s; expect error \"compacted\"";
     is_found(lines, "answers/wrong-field", |history| reply(history).header.revision = 1);
+    // A watch on a shared stream may have been closed before that message.
+    for run in judged(&passing(lines), |history| {
+        reply(history).header.revision = 1;
+        let Call::Watch(watch) = &mut last(history).call else { panic!() };
+        watch.stream = 1;
+    }) {
+        assert_eq!(run.verdict, Verdict::Passed, "{:?}", run.findings);
+    }
 }
 
 #[test]

@@ -165,7 +165,9 @@ pub(super) fn check_newest_revision(known: &Known<'_>, operation: &Operation, sh
 /// a member has reached the revision that it has compacted.
 pub(super) fn check_compacted_watch(watch: &Operation, last: &WatchMessage) -> Fit {
     let compacted = last.compact_revision;
-    for shown in watch.reply().map(|it| it.header.revision).into_iter().chain([last.revision]) {
+    // On a shared stream, messages still arrive after the client has closed the watch.
+    let closed = watch.reply().filter(|_| watch.watch().is_some_and(|it| it.stream == 0));
+    for shown in closed.map(|it| it.header.revision).into_iter().chain([last.revision]) {
         require!(
             shown == 0 || compacted <= shown,
             "the response's header has revision {shown}, but the member had compacted {compacted}"

@@ -353,13 +353,19 @@ impl<'a> Pass<'a> {
                     continue;
                 }
             }
-            // A refusal that returned before this gap began fits no later gap either. A read stays
-            // open until `close_revision` settles it.
-            match completion(operation) {
-                Completion::Refused(_) if operation.completion() < self.gap_start => {
+            match (completion(operation), mismatch) {
+                // A refusal that returned before this gap began fits no later gap either.
+                (Completion::Refused(_), _) if operation.completion() < self.gap_start => {
                     self.report_unplaceable(operation, needless_refusal(operation));
                 }
-                _ => self.open.push((operation, mismatch)),
+                // Nor does a read with wrong content, which must not hold up the reads after it.
+                (Completion::Answered(_), Some(mismatch))
+                    if self.timeline.model.refusals(&operation.call).is_empty() =>
+                {
+                    self.report_unplaceable(operation, mismatch);
+                }
+                // Any other read stays open until `close_revision` settles it.
+                (_, mismatch) => self.open.push((operation, mismatch)),
             }
         }
     }

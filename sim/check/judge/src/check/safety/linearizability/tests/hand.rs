@@ -48,6 +48,23 @@ fn a_read_after_a_write_must_see_it() {
 }
 
 #[test]
+fn a_wrong_read_does_not_put_a_later_one_out_of_order() {
+    let mut script = Script::new();
+    let first = script.put(10, 20, "a", "1", 2);
+    let wrong = script.get(30, 40, "a", Some(kv("a", "x", 2, 2, 1)), 2);
+    script.get(50, 60, "a", Some(kv("a", "1", 2, 2, 1)), 2);
+    let compact = Call::Compact { revision: 1, physical: false };
+    let compaction = script.ok(70, 80, compact, 2, Body::Compact);
+    let second = script.put(90, 100, "a", "2", 3);
+    for (at, op) in [(15, first), (75, compaction), (95, second)] {
+        script.log(at, op);
+    }
+    let findings = check(&script.history, Some(&script.internals), 1_000).report.findings;
+    assert_eq!(findings.len(), 1, "{findings:?}");
+    assert!(findings[0].operations.contains(&wrong));
+}
+
+#[test]
 fn two_reads_may_not_go_back_in_time() {
     let mut script = Script::new();
     let write = script.put(10, 90, "a", "1", 2);

@@ -43,8 +43,6 @@ fn green_run(choice: &Choice, scenario: &Loaded, seed: u64) -> RunRecord {
     run
 }
 
-/// Prints a score, and asserts that the checkers miss few falsified responses, each for a known
-/// reason.
 fn publish(score: &Score, of_what: &str) {
     for (kind, (caught, all)) in &score.kinds {
         println!("{caught:>5} of {all:>5}  {kind}");
@@ -58,6 +56,11 @@ fn publish(score: &Score, of_what: &str) {
     }
     let (caught, all) = score.total();
     println!("{caught} of {all} illegal histories fail in {of_what}");
+}
+
+/// Asserts that the checkers miss few falsified responses, each for a known reason.
+fn assert_few_are_missed(score: &Score) {
+    let (caught, all) = score.total();
     for (kind, (caught, all)) in &score.kinds {
         assert!(caught * 10 >= all * 9, "{kind}: {caught} of {all}");
     }
@@ -65,9 +68,9 @@ fn publish(score: &Score, of_what: &str) {
     assert!(score.survivors.iter().all(|survivor| legal::survival(survivor).is_some()));
 }
 
-/// Falsifies a sample of the responses in some seeds of a sweep, and returns how many illegal
-/// histories the checkers miss. The seeds begin at `DETSIM_FIRST_SEED`, or at 1.
-fn measure_sweep(context: &Context, seeds: u64) -> usize {
+/// Falsifies a sample of the responses in some seeds of a sweep. The seeds begin at
+/// `DETSIM_FIRST_SEED`, or at 1.
+fn measure_sweep(context: &Context, seeds: u64) -> Score {
     let first = std::env::var("DETSIM_FIRST_SEED").map_or(1, |seed| seed.parse().unwrap());
     let choice = Choice::new(context).unwrap();
     let swarm = choice.swarm().unwrap();
@@ -82,6 +85,10 @@ fn measure_sweep(context: &Context, seeds: u64) -> usize {
     let mut score = Score::default();
     runs.iter().for_each(|run| score.add_sample(run, &context.registry));
     publish(&score, &format!("a sweep of the {} world", choice.kind().name));
+    score
+}
+
+fn assert_every_kind_is_falsified(score: &Score) {
     let others = [
         "WatchEvents",
         "WatchCanceled",
@@ -94,7 +101,6 @@ fn measure_sweep(context: &Context, seeds: u64) -> usize {
     for kind in variants::<Body>(from_value).iter().map(String::as_str).chain(others) {
         assert!(score.kinds.contains_key(kind), "no run has a {kind} to falsify");
     }
-    score.survivors.len()
 }
 
 /// Falsifies the response to every form of request.
@@ -108,6 +114,7 @@ fn measure_forms(context: Context) {
     let mut score = Score::default();
     runs.iter().for_each(|run| score.add_all(run, &registry));
     publish(&score, &format!("every form of request, in the {} world", choice.kind().name));
+    assert_few_are_missed(&score);
     let kinds = [
         variants::<Call>(from_value),
         variants::<AuthCall>(from_value),
@@ -126,7 +133,10 @@ fn etcd() -> Context {
 #[test]
 #[ignore = "a measurement: .ci/full lies"]
 fn lies_in_sweeps_of_detcd_and_etcd_are_caught() {
-    let missed = measure_sweep(&Context::default(), 60) + measure_sweep(&etcd(), 30);
+    let scores = [measure_sweep(&Context::default(), 60), measure_sweep(&etcd(), 30)];
+    scores.iter().for_each(assert_few_are_missed);
+    scores.iter().for_each(assert_every_kind_is_falsified);
+    let missed: usize = scores.iter().map(|score| score.survivors.len()).sum();
     assert!(missed <= MISSED_MAX, "the checkers have missed {missed} illegal histories");
 }
 

@@ -357,19 +357,20 @@ impl<'a> Authorization<'a> {
         report: &mut Report,
     ) {
         let call = &case.operation.call;
+        // The member itself decides whether a request needs a login, and its state may be stale.
+        let on_member = || Case { from: self.applied_up_to(case.operation).min(case.from), ..case };
         match refusal {
             NO_USER if !adds_user(call) => {
                 // Either the request was anonymous and authentication was on, or it arrived while
                 // authentication was still off and was therefore proposed without its user.
                 let holds = |users: &Users| callers.contains(&None) == users.is_enabled;
-                let from = self.applied_up_to(case.operation).min(case.from);
                 let what = "was refused because the request named no user";
-                let case = Case { from, ..case };
+                let case = on_member();
                 if self.check_and_report(case, Rule::Denied, what, &holds, report) {
                     self.judge_need_of_login(case, report);
                 }
             }
-            INVALID_TOKEN => self.judge_need_of_login(case, report),
+            INVALID_TOKEN => self.judge_need_of_login(on_member(), report),
             OLD_AUTH_REVISION => self.judge_outdated(case, report),
             _ => {}
         }
@@ -385,7 +386,6 @@ impl<'a> Authorization<'a> {
         // Some releases before 3.6 look at a token even while authentication is off.
         let minor = self.history.process_of(case.operation).and_then(|it| it.minor());
         if !is_forwarded && minor.is_none_or(|it| it >= 6) {
-            let case = Case { from: self.applied_up_to(case.operation).min(case.from), ..case };
             let what = "was refused for its login, although authentication was off";
             self.check_and_report(case, Rule::Denied, what, &|users| users.is_enabled, report);
         }

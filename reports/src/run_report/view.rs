@@ -260,7 +260,7 @@ fn disks(run: &RunRecord) -> Vec<(u64, MemberIndex, &'static str)> {
         };
         Some((change.at.0, change.host, word))
     };
-    run.history.facts().processes.data_changes.iter().filter_map(shown).collect()
+    run.history.completed_data_changes().filter_map(shown).collect()
 }
 
 fn operations(

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::names::Names;
 use detsim_record::{
-    Body, Call, FaultEvent, Finding, MemberIndex, Operation, PerMember, RunRecord, ServerProcess,
-    Time,
+    Body, Call, FaultEvent, Finding, MemberIndex, NewData, Operation, PerMember, RunRecord,
+    ServerProcess, Time,
 };
 
 use super::bands::Band;
@@ -157,34 +157,27 @@ pub fn first_starts(run: &RunRecord) -> Vec<Event> {
     events
 }
 
-/// Events for wiped, restored or copied disks.
+/// Events for wiped, restored or copied disks. A restore that failed is left out.
 pub fn disk_changes(run: &RunRecord) -> Vec<Event> {
     let mut events = Vec::new();
-    for event in run.history.nemesis_events.iter() {
-        let mut wiped = Vec::new();
-        let mut restored = Vec::new();
-        for fault_event in &event.fault_events {
-            match fault_event {
-                FaultEvent::Wiped(member) => wiped.push(*member),
-                FaultEvent::Restored(member) => restored.push(*member),
-                FaultEvent::Copied { from, to } => {
-                    let [original, copy] = [from, to].map(|member| member_name(run, *member));
-                    let text = format!("the disk of {copy} is copied from {original}");
-                    events.push(Event::instant(event.at.0, Topic::Disk, text, vec![*to, *from]));
-                }
-                // `faults` describes faults, exits and restarts, from their bands.
-                _ => {}
+    let changes = Vec::from_iter(run.history.completed_data_changes());
+    for together in changes.chunk_by(|one, next| (one.at, one.data) == (next.at, next.data)) {
+        let mut members = Vec::from_iter(together.iter().map(|change| change.host));
+        members.dedup();
+        let subject = match members.len() {
+            1 => format!("the disk of {} is", member_names(run, &members)),
+            _ => format!("the disks of {} are", member_names(run, &members)),
+        };
+        let text = match together[0].data {
+            NewData::Wiped => format!("{subject} wiped"),
+            NewData::Restored => format!("{subject} restored from a snapshot"),
+            NewData::CopiedFrom(original) => {
+                members.push(original);
+                format!("{subject} copied from {}", member_name(run, original))
             }
-        }
-        for (change, members) in [("wiped", wiped), ("restored from a snapshot", restored)] {
-            let who = member_names(run, &members);
-            let text = match members.len() {
-                0 => continue,
-                1 => format!("the disk of {who} is {change}"),
-                _ => format!("the disks of {who} are {change}"),
-            };
-            events.push(Event::instant(event.at.0, Topic::Disk, text, members));
-        }
+            NewData::Moved => continue,
+        };
+        events.push(Event::instant(together[0].at.0, Topic::Disk, text, members));
     }
     events
 }

@@ -34,6 +34,19 @@ fn a_kill_is_told_even_if_the_member_starts_at_once() {
 }
 
 #[test]
+fn only_a_restore_that_succeeds_is_told() {
+    let mut history = RecordBuilder::new(2);
+    let saved = history.put(0, 100, "k", "v");
+    let restores = [0, 1].map(|host| FaultEvent::Restored(MemberIndex(host)));
+    history.fault_events(1_000, &[0, 1], "restore n1 n2", restores.to_vec());
+    let entered = vec![(MemberIndex(1), ms(1_200))];
+    let restored = detsim_record::Restored { saved, entered, ..Default::default() };
+    history.run.history.restored.push(restored);
+    let told = events::disk_changes(&history.run).into_iter().map(|event| event.text);
+    assert_eq!(Vec::from_iter(told), ["the disk of n2 is restored from a snapshot"]);
+}
+
+#[test]
 fn events_relevant_to_the_first_finding_are_selected() {
     let mut run = stale_read();
     let mut history = RecordBuilder::new(3);

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::sentence::{member_names, quote};
 use crate::names::Names;
 use crate::{
-    Body, Call, DataChange, FaultEvent, Finding, History, LogEvent, LogLevel, MemberIndex, NewData,
-    PerMember, RunRecord, Severity, Time, words,
+    Body, Call, FaultEvent, Finding, History, LogEvent, LogLevel, MemberIndex, NewData, PerMember,
+    RunRecord, Severity, Time, words,
 };
 
 /// A sentence for each fact that held at the time of a finding.
@@ -38,7 +38,7 @@ fn lost_data(history: &History, finding: &Finding) -> Vec<String> {
     const FORCED: [&str; 2] = ["# had been started with --force-new-cluster."; 2];
 
     let facts = history.facts();
-    let changes = completed_changes(history).map(|change| {
+    let changes = history.completed_data_changes().map(|change| {
         let phrase = match change.data {
             NewData::Wiped => WIPED,
             NewData::Restored => RESTORED,
@@ -67,25 +67,6 @@ fn lost_data(history: &History, finding: &Finding) -> Vec<String> {
         phrase[usize::from(hosts.len() > 1)].replace('#', &member_names(history, hosts))
     };
     hosts.into_iter().map(sentence).collect()
-}
-
-/// The changes of data without the restores that failed. A restore is recorded when it begins. Only
-/// if it succeeds does its host enter a restored cluster, before that host's next change.
-fn completed_changes(history: &History) -> impl Iterator<Item = &DataChange> {
-    let changes = &history.facts().processes.data_changes;
-    let mut entries = Vec::from_iter(history.restored.iter().flat_map(|it| &it.entered));
-    entries.sort_by_key(|(_, at)| *at);
-    let is_completed = move |(index, change): &(usize, &DataChange)| {
-        if change.data != NewData::Restored {
-            return true;
-        }
-        let next = changes[index + 1..].iter().find(|it| it.host == change.host);
-        let span = change.at..=next.map_or(Time::NEVER, |it| it.at);
-        let own = entries.iter().position(|(host, at)| *host == change.host && span.contains(at));
-        // The next restore may begin at the time of this entry, and must not count it too.
-        own.map(|own| entries.remove(own)).is_some()
-    };
-    changes.iter().enumerate().filter(is_completed).map(|(_, change)| change)
 }
 
 /// Lists the cluster IDs with which the running processes have last answered, if they differ.

@@ -371,6 +371,26 @@ impl History {
         self.nemesis_events.facts()
     }
 
+    /// The changes of data without the restores that failed. A restore is recorded when it begins.
+    /// Only if it succeeds does its host enter a restored cluster, before that host's next change.
+    pub fn completed_data_changes(&self) -> impl Iterator<Item = &DataChange> {
+        let changes = &self.facts().processes.data_changes;
+        let mut entries = Vec::from_iter(self.restored.iter().flat_map(|it| &it.entered));
+        entries.sort_by_key(|(_, at)| *at);
+        let is_completed = move |(index, change): &(usize, &DataChange)| {
+            if change.data != NewData::Restored {
+                return true;
+            }
+            let next = changes[index + 1..].iter().find(|it| it.host == change.host);
+            let span = change.at..=next.map_or(Time::NEVER, |it| it.at);
+            let own =
+                entries.iter().position(|(host, at)| *host == change.host && span.contains(at));
+            // The next restore may begin at the time of this entry, and must not count it too.
+            own.map(|own| entries.remove(own)).is_some()
+        };
+        changes.iter().enumerate().filter(is_completed).map(|(_, change)| change)
+    }
+
     /// What the cluster held before the first operation, if [`History::origin`] says so.
     pub fn initial(&self) -> Option<&Imported> {
         self.origin.as_ref()?.content.as_ref()

@@ -93,10 +93,10 @@ fn evaluate(
         }
         Answer::Metric(comparison) if outcome.is_ok() => {
             let page = raw_response(runner, ended).page;
-            if metrics::has_no_series(&comparison.subject, &page) {
+            let sides = [&comparison.subject, &comparison.operand];
+            for side in sides.into_iter().filter(|side| metrics::has_no_series(side, &page)) {
                 let what = format!(
-                    "the spelling of the labels in `{}`: no series has them, which counts as 0",
-                    comparison.subject
+                    "the spelling of the labels in `{side}`: no series has them, which counts as 0"
                 );
                 runner.execution.limits.push(Unchecked::new(Reason::Undecidable, what));
             }

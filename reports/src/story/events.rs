@@ -157,27 +157,35 @@ pub fn first_starts(run: &RunRecord) -> Vec<Event> {
     events
 }
 
-/// Events for wiped, restored or copied disks. A restore that failed is left out.
+/// Events for wiped, restored or copied disks. A restore that is not known to have succeeded is
+/// told as an attempt.
 pub fn disk_changes(run: &RunRecord) -> Vec<Event> {
     let mut events = Vec::new();
-    let changes = Vec::from_iter(run.history.completed_data_changes());
-    for together in changes.chunk_by(|one, next| (one.at, one.data) == (next.at, next.data)) {
-        let mut members = Vec::from_iter(together.iter().map(|change| change.host));
+    let mut completed = run.history.completed_data_changes().peekable();
+    let changes = run.history.facts().processes.data_changes.iter();
+    let changes = Vec::from_iter(changes.map(|change| {
+        let is_completed = completed.next_if(|next| std::ptr::eq(*next, change)).is_some();
+        (change.host, (change.at, change.data, is_completed))
+    }));
+    for together in changes.chunk_by(|(_, one), (_, next)| one == next) {
+        let (_, (at, data, is_completed)) = together[0];
+        let mut members = Vec::from_iter(together.iter().map(|(host, _)| *host));
         members.dedup();
         let subject = match members.len() {
             1 => format!("the disk of {} is", member_names(run, &members)),
             _ => format!("the disks of {} are", member_names(run, &members)),
         };
-        let text = match together[0].data {
+        let text = match data {
             NewData::Wiped => format!("{subject} wiped"),
-            NewData::Restored => format!("{subject} restored from a snapshot"),
+            NewData::Restored if is_completed => format!("{subject} restored from a snapshot"),
+            NewData::Restored => format!("a restore of {} is tried", member_names(run, &members)),
             NewData::CopiedFrom(original) => {
                 members.push(original);
                 format!("{subject} copied from {}", member_name(run, original))
             }
             NewData::Moved => continue,
         };
-        events.push(Event::instant(together[0].at.0, Topic::Disk, text, members));
+        events.push(Event::instant(at.0, Topic::Disk, text, members));
     }
     events
 }

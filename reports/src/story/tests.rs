@@ -34,7 +34,7 @@ fn a_kill_is_told_even_if_the_member_starts_at_once() {
 }
 
 #[test]
-fn only_a_restore_that_succeeds_is_told() {
+fn only_a_restore_that_succeeds_is_told_as_done() {
     let mut history = RecordBuilder::new(2);
     let saved = history.put(0, 100, "k", "v");
     let restores = [0, 1].map(|host| FaultEvent::Restored(MemberIndex(host)));
@@ -43,7 +43,10 @@ fn only_a_restore_that_succeeds_is_told() {
     let restored = detsim_record::Restored { saved, entered, ..Default::default() };
     history.run.history.restored.push(restored);
     let told = events::disk_changes(&history.run).into_iter().map(|event| event.text);
-    assert_eq!(Vec::from_iter(told), ["the disk of n2 is restored from a snapshot"]);
+    assert_eq!(
+        Vec::from_iter(told),
+        ["a restore of n1 is tried", "the disk of n2 is restored from a snapshot"]
+    );
 }
 
 #[test]

@@ -74,17 +74,27 @@ pub fn parse_status(stdout: &[u8]) -> Result<BackupStatus, ServerError> {
     })
 }
 
-/// The last error message of a failed tool.
+/// The last error message of a failed tool, or the message with which it crashed.
 pub fn exit_reason(stderr: &[u8]) -> String {
     let given = String::from_utf8_lossy(stderr);
-    let mut lines = given.trim_end().lines().rev();
-    let error = lines.clone().find_map(|line| line.strip_prefix("Error: "));
-    error.or(lines.next()).unwrap_or_default().to_owned()
+    let lines = Vec::from_iter(given.trim_end().lines());
+    if let Some(message) = crate::log::panic_message(&lines) {
+        return format!("the tool crashed: {message}");
+    }
+    let error = lines.iter().rev().find_map(|line| line.strip_prefix("Error: "));
+    error.or(lines.last().copied()).unwrap_or_default().to_owned()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_reason_of_a_crash_is_its_message_and_not_the_end_of_its_stack() {
+        let crash = b"panic: bad page\n\ngoroutine 1 [running]:\nmain.main()\n\tmain.go:2 +0xa5\n";
+        assert_eq!(exit_reason(crash), "the tool crashed: bad page");
+        assert_eq!(exit_reason(b"Error: no such file\nusage\n"), "no such file");
+    }
 
     #[test]
     fn a_status_must_have_all_fields() {

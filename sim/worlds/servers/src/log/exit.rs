@@ -37,7 +37,7 @@ pub fn exit_reason(log: &str) -> String {
 }
 
 /// The message of a panic of Go or Rust, or of a fatal error of the Go runtime.
-fn panic_message(lines: &[&str]) -> Option<String> {
+pub fn panic_message(lines: &[&str]) -> Option<String> {
     let last_after = |prefix| lines.iter().rev().find_map(|line| line.strip_prefix(prefix));
     // Go reports an unrecoverable error as "fatal error". For an invalid memory access, that
     // message is only "fault", so prefer the line with the address.

@@ -9,6 +9,7 @@ use detsim_record::{LogEvent, LogLevel, Time};
 use serde_json::{Map, Value};
 
 pub use self::exit::exit_reason;
+pub(crate) use self::exit::panic_message;
 pub use self::roles::{last_role, may_tell_role, role};
 
 /// The time and level of a plain-text line are searched for in this many leading characters.

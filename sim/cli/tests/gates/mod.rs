@@ -100,6 +100,28 @@ fn a_comment_is_green_a_misspelt_setting_is_red_at_its_line_and_its_revert_is_gr
 }
 
 #[test]
+fn a_quota_that_the_old_files_fill_too_excuses_no_change_that_makes_it_worse() {
+    let Some(workdir) = repository("gate-quota") else { return };
+    let heavy = "--load 200/s,size=4KB";
+    let kept = "--auto-compaction-retention 1h";
+    assert!(UNIT.contains(kept));
+    for (flags, load, said) in [
+        ("--max-wals 5", "", "etcd never compacts"),
+        ("--max-wals 5", heavy, "etcd never compacts"),
+        ("--auto-compaction-retention 2h", heavy, "etcd keeps 2h"),
+        (&format!("{kept} --quota-backend-bytes 1500000000"), heavy, "is full in"),
+    ] {
+        workdir.write("etcd.service", &UNIT.replace(kept, flags));
+        let line = gate(&format!("--only quota {load}"));
+        workdir.check(line.replace("HEAD^", "HEAD").trim_end(), 7, &["fails quota", said]);
+    }
+    workdir.write("new.service", &UNIT.replace(kept, "--auto-compaction-retention 50m"));
+    workdir.write("etcd.service", UNIT);
+    let line = format!("rehearse etcd.service --to new.service --only quota --server {}", detcd());
+    workdir.check(&format!("{line} {heavy}"), 0, &["allowed   quota"]);
+}
+
+#[test]
 fn a_limit_may_be_loosened_but_not_tightened_and_hardware_is_checked() {
     let Some(workdir) = repository("gate-limits") else { return };
     let to = |old: &str, new: &str| {

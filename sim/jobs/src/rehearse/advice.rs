@@ -161,7 +161,10 @@ impl Subject<'_> {
                 continue;
             };
             let remedy = self.removal(flag);
-            all.push(Concern { why: member.place_of(flag).locate(why), is_fatal, remedy });
+            all.push(Concern {
+                is_fatal,
+                ..Concern::warning(member.place_of(flag).locate(why), remedy)
+            });
         }
         all.extend(self.own_concerns(step));
         all
@@ -401,6 +404,7 @@ impl Subject<'_> {
                 .locate(format!("The data of {names} {}.", loss.of(first)?)),
             is_fatal: true,
             remedy: Remedy::new(first.volatile.as_ref()?.advice(), [Edit::KeepData]),
+            overflow: None,
         })
     }
 

@@ -13,12 +13,29 @@ pub struct Concern {
     /// warning.
     pub is_fatal: bool,
     pub remedy: Remedy,
+    /// How badly the quota is exceeded, if that is the concern.
+    pub overflow: Option<Overflow>,
+}
+
+/// A database that outgrows its quota. Both sizes are in bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct Overflow {
+    pub quota: f64,
+    /// The size that the database would reach. It is infinite if nothing compacts.
+    pub peak: f64,
+}
+
+impl Overflow {
+    /// Whether the quota is full sooner under the same load, or is exceeded further.
+    fn is_worse_than(self, old: Overflow) -> bool {
+        self.quota < old.quota || self.peak / self.quota > old.peak / old.quota
+    }
 }
 
 impl Concern {
     /// A concern that does not fail its step.
     pub fn warning(why: impl Into<Located>, remedy: Remedy) -> Concern {
-        Concern { why: why.into(), is_fatal: false, remedy }
+        Concern { why: why.into(), is_fatal: false, remedy, overflow: None }
     }
 
     /// A warning whose remedy the operator applies by hand, because it changes no file.
@@ -36,6 +53,12 @@ impl Concern {
             && subject(self).zip(subject(other)).is_none_or(|(own, others)| own == others)
     }
 
+    /// Whether the old files, which have this concern, excuse a concern of the new ones.
+    pub fn covers(&self, new: &Concern) -> bool {
+        self.is_like(new)
+            && new.overflow.zip(self.overflow).is_none_or(|(new, old)| !new.is_worse_than(old))
+    }
+
     /// Makes this concern fail its step.
     pub fn fatal(self) -> Concern {
         Concern { is_fatal: true, ..self }
@@ -44,6 +67,6 @@ impl Concern {
     /// The concern about a problem that was found while the user's files were read.
     pub fn of(problem: &Problem) -> Concern {
         let why = problem.place.locate(&problem.what);
-        Concern { why, is_fatal: problem.is_fatal, remedy: problem.remedy.clone() }
+        Concern { is_fatal: problem.is_fatal, ..Concern::warning(why, problem.remedy.clone()) }
     }
 }

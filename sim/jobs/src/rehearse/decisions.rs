@@ -127,7 +127,7 @@ impl Decisions {
                     self.advice.push(advice.clone());
                     self.all.push(Decision {
                         title: sentence(advice),
-                        follows_patch: earlier_count > 0,
+                        follows_patch: earlier_count > 0 && !judged.is_uncompared,
                         ..Decision::default()
                     });
                 }

@@ -8,7 +8,7 @@ use detsim_record::words::counted;
 use detsim_reports::rehearsal::Unseen;
 use detsim_settings::Quota;
 
-use super::concern::Concern;
+use super::concern::{Concern, Overflow};
 use super::subject::Subject;
 
 const QUOTA: &str = "quota-backend-bytes";
@@ -93,6 +93,8 @@ pub struct Growth<'a> {
     /// Whether detsim only assumes that a client compacts, because neither etcd nor a known client
     /// does.
     is_client_assumed: bool,
+    /// Whether a change turns auto-compaction off.
+    stops_compacting: bool,
 }
 
 impl<'a> Growth<'a> {
@@ -108,9 +110,11 @@ impl<'a> Growth<'a> {
         let is_of_kubernetes =
             matches!(member.launcher.kind, LauncherKind::StaticPod | LauncherKind::Rancher);
         let stated = subject.conditions.compacted_every.map(|time| time.as_secs_f64());
-        let is_client_assumed = stated.is_none()
-            && !is_of_kubernetes
-            && !subject.deployment.understood.iter().any(compacts);
+        let any_compacts = |it: &Subject<'_>| it.deployment.understood.iter().any(compacts);
+        // Files that let etcd compact give no reason to assume that a client does.
+        let stops_compacting = !any_compacts(subject) && subject.running.is_some_and(any_compacts);
+        let is_client_assumed =
+            stated.is_none() && !is_of_kubernetes && !any_compacts(subject) && !stops_compacting;
         let assumed = (is_of_kubernetes || is_client_assumed).then_some(INTERVAL_S);
         Growth {
             subject,
@@ -120,6 +124,7 @@ impl<'a> Growth<'a> {
             revision_bytes: revision_bytes(subject.conditions.value_bytes),
             client_interval: stated.or(assumed).filter(|interval| *interval > 0.0),
             is_client_assumed,
+            stops_compacting,
         }
     }
 
@@ -189,10 +194,11 @@ impl<'a> Growth<'a> {
         // The bytes that the database needs, after the remedies so far.
         let mut needed = self.peak(self.rate);
         let mut all = Vec::new();
-        // If the write rate is only assumed, the step fails only if auto-compaction is on, and even
-        // one write per second would fill the quota.
+        // If the write rate is only assumed, the step fails only if auto-compaction is or was on,
+        // and even one write per second would fill the quota.
         let is_fatal = self.subject.conditions.write_rate.is_some()
-            || (compacts(member) && self.peak(1.0) >= quota);
+            || ((compacts(member) || self.stops_compacting) && self.peak(1.0) >= quota);
+        let overflow = Some(Overflow { quota, peak: needed });
         // A quota below the default is raised before the history is shortened.
         let room = quota.max(Quota::DEFAULT_BYTES as f64);
         // The history grows to twice its retention before a compaction shortens it.
@@ -205,11 +211,11 @@ impl<'a> Growth<'a> {
             needed = size;
             let why = format!("{} {}", self.describe_retention(), self.forecast());
             let why = member.place_of(RETENTION).locate(why);
-            all.push(Concern { why, is_fatal, remedy: self.shorter_history(retention) });
+            all.push(Concern { why, is_fatal, remedy: self.shorter_history(retention), overflow });
         }
         if needed >= quota {
             let why = member.place_of(QUOTA).locate(self.forecast());
-            all.push(Concern { why, is_fatal, remedy: self.larger_quota(needed) });
+            all.push(Concern { why, is_fatal, remedy: self.larger_quota(needed), overflow });
         }
         all.extend(self.small_volume().into_iter().chain(self.exceeded_limit()));
         all

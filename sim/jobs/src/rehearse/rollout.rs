@@ -39,14 +39,8 @@ pub fn rollout(
             format!("is not safe. {seen}")
         });
     }
-    let failed = judged.iter().filter(|other| other.row.outcome == Outcome::Failed);
-    let worse = failed.filter(|other| !other.step.is_change() && was_better(other.step));
-    let names = Vec::from_iter(worse.map(|other| other.row.name.to_owned()));
-    if !names.is_empty() {
-        return unsafe_because(format!(
-            "is not safe: afterwards, the cluster does worse in {}.",
-            and(names)
-        ));
+    if let Some(verdict) = later_failures(judged, was_better) {
+        return unsafe_because(verdict);
     }
 
     let mut steps = preparations(subject, step);
@@ -94,6 +88,27 @@ pub fn rollout(
     Rollout { verdict, is_safe, steps }
 }
 
+/// The verdict if steps fail after the change, and are not known to have failed before it.
+fn later_failures(judged: &[Judged], was_better: impl Fn(Step) -> bool) -> Option<String> {
+    let failed = judged.iter().filter(|it| it.row.outcome == Outcome::Failed);
+    let new = failed.filter(|it| !it.step.is_change() && was_better(it.step));
+    let (uncompared, worse): (Vec<&Judged>, Vec<&Judged>) = new.partition(|it| it.is_uncompared);
+    let names = |steps: Vec<&Judged>| and(steps.iter().map(|it| it.row.name.to_owned()).collect());
+    if !worse.is_empty() {
+        return Some(format!(
+            "is not safe: afterwards, the cluster does worse in {}.",
+            names(worse)
+        ));
+    }
+    (!uncompared.is_empty()).then(|| {
+        format!(
+            "is not shown to be safe: afterwards, the cluster fails {}, and detsim has no result \
+             from before to compare with.",
+            names(uncompared)
+        )
+    })
+}
+
 /// What the operator must do before the first member is changed.
 fn preparations(subject: &Subject<'_>, step: Step) -> Vec<String> {
     let [old, new] = subject.versions(step);
@@ -111,11 +126,29 @@ fn preparations(subject: &Subject<'_>, step: Step) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use detsim_record::Verdict;
-    use detsim_reports::rehearsal::Row;
-
     use super::super::{Conditions, Options, deployments};
     use super::*;
+
+    fn judged(step: Step, outcome: Outcome) -> Judged {
+        let mut judged = Judged::new(step);
+        judged.row.outcome = outcome;
+        judged
+    }
+
+    #[test]
+    fn a_change_is_blamed_only_for_a_step_that_was_compared() {
+        let options = Options::default();
+        let (_, deployment) = deployments(&options).unwrap();
+        let conditions = Conditions::of(&options, &Default::default()).unwrap();
+        let subject = Subject::new(&deployment, &options, &conditions);
+        for (is_uncompared, verdict) in [(false, "is not safe"), (true, "is not shown to be safe")]
+        {
+            let failed = Judged { is_uncompared, ..judged(Step::Partition, Outcome::Failed) };
+            let steps = [judged(Step::Change, Outcome::Passed), failed];
+            let result = rollout(&subject, Step::Change, &steps, |_| true);
+            assert!(!result.is_safe && result.verdict.starts_with(verdict), "{result:?}");
+        }
+    }
 
     #[test]
     fn the_flag_says_safe_only_if_the_verdict_does() {
@@ -123,12 +156,6 @@ mod tests {
         let (_, deployment) = deployments(&options).unwrap();
         let conditions = Conditions::of(&options, &Default::default()).unwrap();
         let subject = Subject::new(&deployment, &options, &conditions);
-        let judged = |step, outcome| Judged {
-            step,
-            row: Row { outcome, ..Row::default() },
-            verdict: Verdict::Passed,
-            concerns: Vec::new(),
-        };
         for (change, other, is_safe) in [
             (Outcome::Passed, Outcome::Passed, true),
             (Outcome::Warning, Outcome::Allowed, true),

@@ -57,12 +57,14 @@ pub struct Judged {
     pub verdict: Verdict,
     /// The step's concerns, each with the outcome that it causes.
     pub concerns: Vec<(Outcome, Concern)>,
+    /// Whether the step's run has failed, and the earlier files have no decided run to compare with.
+    pub is_uncompared: bool,
 }
 
 impl Judged {
-    fn new(step: Step) -> Judged {
+    pub fn new(step: Step) -> Judged {
         let row = Row { name: step.name(), story: step.story(), ..Row::default() };
-        Judged { step, row, verdict: Verdict::Passed, concerns: Vec::new() }
+        Judged { step, row, verdict: Verdict::Passed, concerns: Vec::new(), is_uncompared: false }
     }
 
     /// Adds a concern. The step's outcome can only get worse from it.
@@ -105,6 +107,22 @@ impl Judged {
         (self.row.outcome, self.verdict) = (Outcome::Warning, Verdict::Passed);
         self.concerns.iter_mut().for_each(|(outcome, _)| *outcome = Outcome::Warning);
         self.row.seen.iter_mut().take(1).for_each(|seen| seen.insert_str(0, sentence));
+    }
+
+    /// Makes the step undecided, and with it the concerns that had failed it.
+    pub fn leave_undecided(&mut self) {
+        (self.row.outcome, self.verdict) = (Outcome::Undecided, Verdict::Undecided);
+        for (outcome, _) in &mut self.concerns {
+            *outcome = Outcome::Undecided.min(*outcome);
+        }
+    }
+
+    /// Fails the step for one of its concerns, which may have been only a warning.
+    pub fn fail_for(&mut self, concern: &Concern) {
+        self.worsen(Outcome::Failed);
+        for (outcome, _) in self.concerns.iter_mut().filter(|(_, own)| own.is_like(concern)) {
+            *outcome = Outcome::Failed;
+        }
     }
 
     /// Worsens the outcome, and puts the sentence first in the step's row.
@@ -259,8 +277,14 @@ impl<'a> Round<'a> {
             let is_old = |(outcome, concern): &(Outcome, Concern)| {
                 own.concerns
                     .iter()
-                    .any(|(old_outcome, old)| old_outcome >= outcome && old.is_like(concern))
+                    .any(|(old_outcome, old)| old_outcome >= outcome && old.covers(concern))
             };
+            other.is_uncompared |= other.row.outcome == Outcome::Failed
+                && !other.row.is_found_by_reading
+                && own.row.outcome == Outcome::Undecided
+                && self
+                    .worst(own.step)
+                    .is_none_or(|run| !run.summary.judged_verdict().is_decided());
             // With `--to`, an undecided step stays undecided, even if the old files needed the same
             // guess.
             let is_excusable =

@@ -50,7 +50,7 @@ impl Ineffective {
             Severity::UnknownVariable => !may_ignore(&self.setting.name),
             Severity::LostInUpgrade | Severity::Rejected => true,
         };
-        Concern { why, is_fatal, remedy: remedy.clone() }
+        Concern { is_fatal, ..Concern::warning(why, remedy.clone()) }
     }
 }
 

@@ -151,6 +151,9 @@ impl<'a> Gate<'a> {
                     Explained::Not(Finding::Old | Finding::Rare) => Outcome::Allowed,
                     Explained::Not(_) | Explained::Unknown => Outcome::Undecided,
                 };
+                if let (Outcome::Failed, Symptom::Read(_, concern)) = (outcome, &symptom) {
+                    steps[index].fail_for(concern);
+                }
                 outcomes[index] = outcomes[index].max(Some(outcome));
             }
         }
@@ -165,9 +168,7 @@ impl<'a> Gate<'a> {
                         "Over several seeds, the step goes no worse than with the old files.",
                     );
                 }
-                Some(Outcome::Undecided) => {
-                    (judged.row.outcome, judged.verdict) = (Outcome::Undecided, Verdict::Undecided);
-                }
+                Some(Outcome::Undecided) => judged.leave_undecided(),
                 _ => {}
             }
         }

@@ -42,8 +42,8 @@ pub(crate) fn symptom_of(run: &RunSummary, name: String) -> (Symptom<'static>, E
 }
 
 impl Gate<'_> {
-    /// Runs seeds until the budget ends or a cause is found. Returns the number of runs of each
-    /// scenario.
+    /// Runs seeds until the budget ends or a cause is found. Returns the number of decided runs of
+    /// each scenario that has any.
     pub(super) fn search(&mut self, campaign: &Campaign) -> Result<BTreeMap<String, u64>, Usage> {
         let versions = self.causes.trials.versions;
         let (scenarios, choice) = versions.scenarios(&versions.with(&versions.all())?)?;
@@ -94,9 +94,11 @@ impl Gate<'_> {
             let own = Vec::from_iter(runs.iter().filter(|run| run.scenario == scenario.name));
             let name = title(&scenarios, &scenario.name);
             if own.iter().all(|run| run.verdict == Verdict::Undecided) {
-                self.undecided.extend(own.first().map(|run| symptom_of(run, name.clone()).1));
+                self.undecided.extend(own.first().map(|run| symptom_of(run, name).1));
+            } else {
+                let decided = own.iter().filter(|run| run.verdict != Verdict::Undecided);
+                counts.insert(name, decided.count() as u64);
             }
-            counts.insert(name, own.len() as u64);
         }
         Ok(counts)
     }

@@ -158,7 +158,7 @@ impl Trials<'_> {
                 let is_same = |it: &Concern| {
                     it.remedy.advice == concern.remedy.advice
                         && it.is_fatal >= concern.is_fatal
-                        && old.iter().all(|old| !old.is_like(it) || (it.is_fatal && !old.is_fatal))
+                        && old.iter().all(|old| !old.covers(it) || (it.is_fatal && !old.is_fatal))
                 };
                 return Some(vec![Some(concerns(subject).iter().any(is_same).into())]);
             }

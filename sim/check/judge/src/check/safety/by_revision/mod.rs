@@ -19,6 +19,7 @@ use detsim_record::{
     Time, UNRECORDED, Unknown,
 };
 use detsim_spec::outcomes::DeletableKeys;
+use detsim_spec::requests::{Step, taken};
 use detsim_spec::watches::responses;
 
 use crate::check::report::{Evidence, Report};
@@ -176,7 +177,11 @@ impl Server<'_> {
     /// program, or else to the cluster behind a proxy.
     fn write_of(&self, revision: i64, call: &Operation, at: Time) -> Option<Operation> {
         let is_match = |write: &&Operation| {
-            write.call.is_mutation() && write.invoked < at && write.revision() == Some(revision)
+            // A request that changes nothing answers with the revision of another write.
+            write.invoked < at
+                && write.revision() == Some(revision)
+                && (taken(write).steps.iter().any(Step::is_change)
+                    || matches!(write.call, Call::LeaseRevoke { .. }))
         };
         match self.store.operations().filter(|it| it.id != call.id).find(is_match) {
             Some(write) => Some(self.renumbered(write)),

@@ -178,6 +178,20 @@ fn only_a_power_loss_after_a_write_is_blamed_for_its_loss() {
 }
 
 #[test]
+fn a_finding_cites_the_write_and_not_another_request_with_its_revision() {
+    let history = history_of(false, |served| {
+        let nothing = Body::DeleteRange { deleted: 0, prev_kvs: Vec::new() };
+        let delete = detsim_record::DeleteRange { key: Blob::text("absent"), ..Default::default() };
+        served.ok(46, 49, Call::DeleteRange(delete), 5, nothing);
+        served.put(47, 48, "k", "4", 5);
+        served.get(50, 55, "k", Some(kv("k", "3", 2, 4, 3)), 5);
+    });
+    let finding = check(&history, &Served::all(&history)[0], None).findings.remove(0);
+    let first = history.operations.len() as u32;
+    assert_eq!(finding.operations, [OpId(first + 4), OpId(first + 5)]);
+}
+
+#[test]
 fn a_write_needs_a_new_revision() {
     assert_eq!(of_both(|it| _ = it.put(50, 55, "k", "3", 4)), ["wrong-revision"; 2]);
 }

@@ -14,12 +14,12 @@ mod order;
 mod tests;
 mod watches;
 
+use detsim_record::diagnosis::is_change;
 use detsim_record::{
     Blob, Call, CheckReport, Checker, History, KeyValue, OpId, Operation, Reason, Rule, Sequence,
     Time, UNRECORDED, Unknown,
 };
 use detsim_spec::outcomes::DeletableKeys;
-use detsim_spec::requests::{Step, taken};
 use detsim_spec::watches::responses;
 
 use crate::check::report::{Evidence, Report};
@@ -180,8 +180,7 @@ impl Server<'_> {
             // A request that changes nothing answers with the revision of another write.
             write.invoked < at
                 && write.revision() == Some(revision)
-                && (taken(write).steps.iter().any(Step::is_change)
-                    || matches!(write.call, Call::LeaseRevoke { .. }))
+                && (is_change(write) || matches!(write.call, Call::LeaseRevoke { .. }))
         };
         match self.store.operations().filter(|it| it.id != call.id).find(is_match) {
             Some(write) => Some(self.renumbered(write)),

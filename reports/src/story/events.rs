@@ -161,12 +161,9 @@ pub fn first_starts(run: &RunRecord) -> Vec<Event> {
 /// told as an attempt.
 pub fn disk_changes(run: &RunRecord) -> Vec<Event> {
     let mut events = Vec::new();
-    let mut completed = run.history.completed_data_changes().peekable();
-    let changes = run.history.facts().processes.data_changes.iter();
-    let changes = Vec::from_iter(changes.map(|change| {
-        let is_completed = completed.next_if(|next| std::ptr::eq(*next, change)).is_some();
-        (change.host, (change.at, change.data, is_completed))
-    }));
+    let changes = run.history.attempted_data_changes();
+    let changes =
+        Vec::from_iter(changes.map(|(it, is_completed)| (it.host, (it.at, it.data, is_completed))));
     for together in changes.chunk_by(|(_, one), (_, next)| one == next) {
         let (_, (at, data, is_completed)) = together[0];
         let mut members = Vec::from_iter(together.iter().map(|(host, _)| *host));

@@ -371,13 +371,18 @@ impl History {
         self.nemesis_events.facts()
     }
 
-    /// The changes of data without the restores that failed. A restore is recorded when it begins.
-    /// Only if it succeeds does its host enter a restored cluster, before that host's next change.
+    /// The changes of data without the restores that failed.
     pub fn completed_data_changes(&self) -> impl Iterator<Item = &DataChange> {
+        self.attempted_data_changes().filter_map(|(change, is_done)| is_done.then_some(change))
+    }
+
+    /// Each change of data, and whether it was completed. A restore is recorded when it begins.
+    /// Only if it succeeds does its host enter a restored cluster, before that host's next change.
+    pub fn attempted_data_changes(&self) -> impl Iterator<Item = (&DataChange, bool)> {
         let changes = &self.facts().processes.data_changes;
         let mut entries = Vec::from_iter(self.restored.iter().flat_map(|it| &it.entered));
         entries.sort_by_key(|(_, at)| *at);
-        let is_completed = move |(index, change): &(usize, &DataChange)| {
+        let mut is_completed = move |index: usize, change: &DataChange| {
             if change.data != NewData::Restored {
                 return true;
             }
@@ -388,7 +393,7 @@ impl History {
             // The next restore may begin at the time of this entry, and must not count it too.
             own.map(|own| entries.remove(own)).is_some()
         };
-        changes.iter().enumerate().filter(is_completed).map(|(_, change)| change)
+        changes.iter().enumerate().map(move |(index, change)| (change, is_completed(index, change)))
     }
 
     /// What the cluster held before the first operation, if [`History::origin`] says so.

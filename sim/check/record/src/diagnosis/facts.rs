@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::is_change;
 use super::sentence::{member_names, quote};
 use crate::names::Names;
 use crate::{
@@ -127,7 +128,8 @@ fn removed_members(history: &History, finding: &Finding, names: &Names) -> Optio
 }
 
 /// Quotes the last error of the current process of one of the finding's servers, or of any server
-/// if the finding names none. A wrong response is its own evidence, and a crash has its message.
+/// if the finding names none. A server that has acknowledged a write since is past its error.
+/// A wrong response is its own evidence, and a crash has its message.
 fn last_error(run: &RunRecord, finding: &Finding) -> Option<String> {
     if !matches!(finding.severity, Severity::Liveness | Severity::Unmet) {
         return None;
@@ -139,8 +141,12 @@ fn last_error(run: &RunRecord, finding: &Finding) -> Option<String> {
     });
     let errors = logs.filter_map(|(host, log)| {
         let started = history.facts().processes.starts(host).rfind(|at| *at <= finding.at)?;
+        let writes = history.operations.iter().filter(|write| {
+            write.member == host && write.completed <= finding.at && is_change(write)
+        });
+        let since = writes.map(|write| write.invoked).fold(started, Time::max);
         let is_error = |line: &&LogEvent| {
-            line.level >= LogLevel::Error && (started..=finding.at).contains(&line.at)
+            line.level >= LogLevel::Error && (since..=finding.at).contains(&line.at)
         };
         Some((host, log.lines.iter().rfind(is_error)?))
     });

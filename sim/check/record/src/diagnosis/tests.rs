@@ -162,6 +162,24 @@ fn a_fault_that_nobody_has_tested_is_not_named() {
 }
 
 #[test]
+fn an_error_is_quoted_only_until_its_member_acknowledges_a_write() {
+    let mut history = RecordBuilder::new(2);
+    history.starts(0, &[0, 1], "start n1 n2");
+    for (member, at) in [(1, 1_000), (0, 2_000)] {
+        let put = history.put(member, at, "k", "v");
+        history.wrote(put, at + 10, 2 + at as i64);
+    }
+    let (level, message) = (crate::LogLevel::Error, "no version".to_owned());
+    let lines = vec![crate::LogEvent { at: ms(100), level, message, fields: Vec::new() }];
+    history.run.evidence.logs = vec![crate::MemberLog { lines, ..Default::default() }];
+    let is_quoted = |at| {
+        let stuck = Finding { severity: Severity::Liveness, ..finding("liveness/write", at, &[]) };
+        facts_at(&history.run, stuck).join(" ").contains("no version")
+    };
+    assert_eq!([50, 500, 1_500, 2_500].map(is_quoted), [false, true, true, false]);
+}
+
+#[test]
 fn the_headline_begins_with_the_earliest_wrong_event() {
     let findings = vec![finding("watch/reliable", 100, &[]), finding("raft/vote-once", 200, &[])];
     let run = ranked(stale_read(), findings);

@@ -46,6 +46,24 @@ fn a_wrong_expectation_is_unmet_and_says_what_was_found_also_in_its_plan() {
 }
 
 #[test]
+fn a_label_value_that_no_series_has_is_listed_as_not_checked_on_either_side() {
+    let [right, wrong] =
+        ["Put", "Putt"].map(|it| format!("grpc_server_handled_total{{grpc_method={it}}}"));
+    for (comparison, listed) in [
+        (format!("{right} >= 1"), 0),
+        (format!("{wrong} = 0"), 1),
+        (format!("{right} >= {wrong}"), 1),
+    ] {
+        let record = simulate(&format!(
+            "cluster n1\nstart n1\nput k v\nhttp /metrics; expect metric=\"{comparison}\"\n"
+        ));
+        assert_eq!(record.verdict, Verdict::Passed, "{comparison}: {}", record.reason);
+        let limits = format!("{:?}", record.execution.limits);
+        assert_eq!(limits.matches("Putt").count(), listed, "{comparison}: {limits}");
+    }
+}
+
+#[test]
 fn a_scheduled_request_about_a_member_that_the_run_lacks_is_an_error() {
     let text = "cluster n1 n2 size=1\nstart all\nexpect all ready\n\
         at 1s alarm-raise nospace n2\nrun 2s\n";

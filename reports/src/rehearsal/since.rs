@@ -267,6 +267,9 @@ impl Since {
         );
         let waiting = self.postponed.iter().map(crate::notes::postponed);
         notes.extend(waiting.map(|work| format!("The budget left no time for {work}.")));
+        if self.verdict() == Verdict::Undecided && !self.postponed.is_empty() {
+            notes.push("A larger `--budget` may decide the result.".to_owned());
+        }
         notes
     }
 }

@@ -264,7 +264,7 @@ fn a_unit_gets_its_own_environment_file_also_after_a_move_and_a_new_scenario_is_
     workdir.check(&gate("test/etcd.service crash.scenario"), 0, &["has no effect"]);
     workdir.write("new.scenario", "put k v\nget k; expect value=w\n");
     let line = gate("test/etcd.service new.scenario --budget 1s");
-    assert_eq!(workdir.run(&Vec::from_iter(line.split(' '))).status.code(), Some(6));
+    workdir.check(&line, 6, &["is not shown to be safe"]);
     workdir.write("test/etcd.env", "# Of staging.\nETCD_QUOTA=1\n");
     commit(&workdir, &[]);
     workdir.write("test/etcd.env", "# Of staging.\nETCD_QUOTA=1\nETCD_SIZE=1\n");

@@ -25,7 +25,7 @@ use super::steps::{BUMP, Step};
 use super::subject::Subject;
 
 const INTERRUPTED: &str = "The rehearsal was interrupted.";
-const NO_TIME: &str = "The step did not fit into the budget.";
+const NO_TIME: &str = "The step did not fit into the budget. Give a larger `--budget`.";
 const CANNOT_START: &str = "The real cluster would not start: see the step first-start.";
 const OWN_PLAN: &str = "detsim's own plan has failed, which says nothing against your files. ";
 const UNRELIABLE: &str =

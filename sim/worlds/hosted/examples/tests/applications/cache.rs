@@ -82,7 +82,7 @@ async fn serve(cluster: Cluster, lists_again: bool) -> library::Result {
 /// Registers ten services a second, and compacts after every twentieth.
 async fn register(cluster: Cluster) -> library::Result {
     let mut etcd = connect(&cluster).await?;
-    for number in 1.. {
+    for number in 1..=u32::MAX {
         let put = etcd.put(format!("{PREFIX}{number}"), "up", None).await;
         if let Ok(put) = put
             && number % 20 == 0

@@ -274,3 +274,20 @@ fn a_stopped_member_exits_gracefully_and_a_wiped_one_starts_empty() {
     cluster.until(|cluster| cluster.world.status(MemberIndex(0)).leader.is_some());
     assert_eq!(cluster.value(0, "k"), None);
 }
+
+#[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
+fn a_member_that_listens_without_answering_does_not_hold_up_each_event() {
+    let mut cluster = Cluster::new(2);
+    let launch = cluster.launch("new");
+    cluster.world.start(MemberIndex(0), &launch).unwrap();
+    cluster.until(|cluster| cluster.world.log_contains(MemberIndex(0), "serving peer traffic"));
+    // Waiting for each of these answers would exceed the limit of `until` threefold.
+    let mut questions = 0..400;
+    cluster.until(|cluster| {
+        assert!(!cluster.world.status(MemberIndex(0)).ready);
+        questions.next().is_none()
+    });
+    cluster.start(1..2);
+    cluster.until(|cluster| cluster.world.status(MemberIndex(0)).ready);
+}

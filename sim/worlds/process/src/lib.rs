@@ -141,6 +141,8 @@ struct Member {
     snap_dir: PathBuf,
     /// The member ID that the process reported in a status response.
     identity: Option<u64>,
+    /// The latest call that asked for its status.
+    probe: status::Probe,
     /// Counts of the damage that faults have done to the member's files.
     effects: detsim_language::fault::EffectCounts,
     /// How many cores are reserved for it.
@@ -341,8 +343,12 @@ impl ProcessWorld {
     fn poll_clients(&mut self, limit: Duration) {
         self.sockets.turn(&mut self.clients, limit);
         while let Some(event) = self.clients.events.pop_front() {
-            let event = event.into_world(|name, chunks| self.save_backup(name, chunks));
-            self.waiting.push_back(event);
+            match event.into_world(|name, chunks| self.save_backup(name, chunks)) {
+                WorldEvent::Completed { op, outcome } if op >= self.last_probe => {
+                    self.end_probe(op, outcome);
+                }
+                event => self.waiting.push_back(event),
+            }
         }
         self.waiting.extend(self.connections.iter_mut().flat_map(Connections::take_events));
     }
@@ -381,6 +387,7 @@ impl ProcessWorld {
             host,
             app,
             identity: None,
+            probe: status::Probe::Unsent,
             effects: Default::default(),
             cores: 0,
             versions: Vec::new(),

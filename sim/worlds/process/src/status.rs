@@ -5,15 +5,18 @@ use std::time::Duration;
 
 use detcd::api::ApiError;
 use detcd::member::io::Credentials;
-use detsim_record::{Body, Call, MemberIndex, Outcome, PerMember, Reply};
+use detsim_record::{Body, Call, MemberIndex, OpId, Outcome, PerMember, Reply};
 use detsim_servers::log;
-use detsim_spec::outcomes::TIMED_OUT;
-use detsim_world::{MemberStatus, WorldEvent};
+use detsim_world::{MemberStatus, World};
 
 use crate::{Member, ProcessWorld, direct_endpoint};
 
-/// The timeout of a status call. It is short, because a healthy member responds from memory.
-const TIMEOUT: Duration = Duration::from_millis(250);
+/// How long the runner waits for a status. It is short, because a healthy member responds from
+/// memory, and no client sends a request meanwhile.
+const PATIENCE: Duration = Duration::from_millis(250);
+/// The timeout of a status call. The member is not asked again while the call is open: the runner
+/// may ask after every event, and would hold up the clients each time.
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// The leader's ID in the status of a member that has none.
 const NO_LEADER: u64 = 0;
 /// The errors that a serving member returns for missing, stale or insufficient credentials.
@@ -23,6 +26,14 @@ const REFUSALS: [&str; 4] = [
     ApiError::AuthRevisionOld.text(),
     ApiError::PermissionDenied.text(),
 ];
+
+/// The state of the latest Status call to a member.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Probe {
+    Unsent,
+    Open(OpId),
+    Ended(Outcome),
+}
 
 impl ProcessWorld {
     /// A member's status. Returns `None` if `probe` does not ask the member, or if the call fails
@@ -58,15 +69,17 @@ impl ProcessWorld {
 
     /// Calls Status on a running member, and notes its ID. Other operations go on meanwhile.
     /// Returns `None` without a call if the host is down, paused or an application's, or if the
-    /// member has logged its own removal.
+    /// member has logged its own removal. Also returns `None` if the member does not answer.
     fn probe(&mut self, member: MemberIndex) -> Option<Outcome> {
         let Member { host, app, .. } = &mut self.members[member];
         if !host.is_running() || host.is_paused || app.is_some() || host.has_logged_own_removal() {
             return None;
         }
+        if self.is_silent(member) {
+            return None;
+        }
         let mut outcome = self.call_status(member);
-        let has_timed_out = outcome == Outcome::Fail(TIMED_OUT.to_owned());
-        if has_timed_out && matches!(self.clients.credentials, Credentials::Token(_)) {
+        if outcome.is_none() && matches!(self.clients.credentials, Credentials::Token(_)) {
             // A request with an outdated token may hang, so try once more without the token.
             let token = std::mem::replace(&mut self.clients.credentials, Credentials::None);
             outcome = self.call_status(member);
@@ -74,38 +87,49 @@ impl ProcessWorld {
         }
         let probed = &mut self.members[member];
         probed.identity = match &outcome {
-            Outcome::Ok(reply) => Some(reply.header.member_id),
+            Some(Outcome::Ok(reply)) => Some(reply.header.member_id),
             _ if probed.identity.is_some() => probed.identity,
             _ => log::last_role(&probed.host.log(), member).map(|role| role.identity),
         };
-        Some(outcome)
+        outcome
+    }
+
+    /// Whether the member has still not answered a call that was given up on.
+    fn is_silent(&mut self, member: MemberIndex) -> bool {
+        let is_open = |world: &Self| matches!(world.members[member].probe, Probe::Open(_));
+        if is_open(self) {
+            self.poll_clients(Duration::ZERO);
+        }
+        is_open(self)
     }
 
     /// Sends a Status request and waits for its outcome. Other events stay queued for the runner.
-    fn call_status(&mut self, member: MemberIndex) -> Outcome {
+    /// Returns `None`, and leaves the call open, if that takes longer than `PATIENCE`.
+    fn call_status(&mut self, member: MemberIndex) -> Option<Outcome> {
         // Probes count down from the largest ID, so that they do not collide with the runner's IDs.
         self.last_probe.0 -= 1;
-        let probe = self.last_probe;
-        self.clients.invoke(
-            &mut self.sockets,
-            probe,
-            direct_endpoint(member),
-            &Call::Status,
-            TIMEOUT,
-        );
-        let is_answer =
-            |event: &WorldEvent| matches!(event, WorldEvent::Completed { op, .. } if *op == probe);
-        // The loop ends, because the client completes the call at its timeout at the latest.
-        let at = loop {
-            self.poll_clients(TIMEOUT);
-            if let Some(at) = self.waiting.iter().rposition(is_answer) {
-                break at;
+        self.members[member].probe = Probe::Open(self.last_probe);
+        let endpoint = direct_endpoint(member);
+        self.clients.invoke(&mut self.sockets, self.last_probe, endpoint, &Call::Status, TIMEOUT);
+        let until = self.now().after(PATIENCE);
+        loop {
+            // Poll once more after the deadline, in case this thread was the late one.
+            let left = until.since(self.now());
+            self.poll_clients(left);
+            if let Probe::Ended(outcome) = &self.members[member].probe {
+                return Some(outcome.clone());
             }
-        };
-        let Some(WorldEvent::Completed { outcome, .. }) = self.waiting.remove(at) else {
-            unreachable!("it was found")
-        };
-        outcome
+            if left.is_zero() {
+                return None;
+            }
+        }
+    }
+
+    /// Keeps the outcome of a Status call, unless its member has got a later one.
+    pub(crate) fn end_probe(&mut self, op: OpId, outcome: Outcome) {
+        if let Some(member) = self.members.index_where(|member| member.probe == Probe::Open(op)) {
+            self.members[member].probe = Probe::Ended(outcome);
+        }
     }
 
     /// The index of the member with this ID. If no member is known to have it, this asks the

@@ -43,6 +43,8 @@ fn a_scenario_that_tests_less_than_it_says_is_undecided() {
         ("nemesis kill every=999ms..1h\nrun 1s\n", "no-effect", "never fired"),
         (&cycles, "no-load", "`run 1s` had no load in line 6, because `converge` in line 7"),
         (&format!("{LOAD}run 1s\nsettle\nrun 1s\n"), "no-load", "start the workload again"),
+        ("workload register clients=1 rate=5000/s\nrun 1s\n", "no-load", "raise `clients=`"),
+        ("workload watch writers=1 rate=5000/s\nrun 1s\n", "no-load", "raise `writers=`"),
         (&format!("{restore}converge\n"), "left-out", "has left out n3"),
         ("partition n3 | n1 n2\nconverge\n", "left-out", "`converge except n3`"),
         ("pause n3\nconverge\n", "left-out", "n3, which is paused"),

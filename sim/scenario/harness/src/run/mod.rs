@@ -150,7 +150,7 @@ pub fn record_against(
     let ending = shut_down(&mut runner, stop, rest, &policy);
     let internals = end_history(&mut runner);
     let avoided = workloads.workarounds(&mut runner);
-    let execution = finish_execution(&mut runner, ending);
+    let execution = finish_execution(&mut runner, registry, ending);
     if runner.cluster.store().is_some() {
         // An application has served all requests, so none belongs in the members' history.
         runner.history.set_all_apart();
@@ -357,9 +357,9 @@ fn end_history(runner: &mut Runner<'_>) -> Internals {
 
 /// Completes the account of the scenario with the statements that had no effect, and with what the
 /// run cannot show.
-fn finish_execution(runner: &mut Runner<'_>, ending: Ending) -> Execution {
+fn finish_execution(runner: &mut Runner<'_>, registry: &Registry, ending: Ending) -> Execution {
     note_idle_apps(runner);
-    note_shortfalls(runner);
+    note_shortfalls(runner, registry);
     let mut omissions = std::mem::take(&mut runner.omissions);
     for member in runner.cluster.members.iter().filter(|member| member.launch.is_some()) {
         if let Some((flag, _)) = member.new_flags.first() {
@@ -389,7 +389,7 @@ fn finish_execution(runner: &mut Runner<'_>, ending: Ending) -> Execution {
 /// Reports the workloads that have made far fewer requests than their rates ask for. Each client
 /// waits for its responses, so a shortfall is expected during faults or before the first election.
 /// It is then listed only among the things that were not checked.
-fn note_shortfalls(runner: &mut Runner<'_>) {
+fn note_shortfalls(runner: &mut Runner<'_>, registry: &Registry) {
     /// A smaller shortfall can be due to chance.
     const MISSING_MIN: u64 = 20;
     let requests = || {
@@ -418,7 +418,10 @@ fn note_shortfalls(runner: &mut Runner<'_>) {
         // the scenario has too few clients, which is an omission. If more than a tenth are
         // missing, the report only says that the full rate was not tested.
         if made + MISSING_MIN.max(asked_after_start / 2) < asked_after_start && !has_faults {
-            let why = format!("{what}: raise `clients=`");
+            let parameters = registry.workload(&kind).map_or_default(|(entry, _)| entry.parameters);
+            let has_writers = parameters.iter().any(|parameter| parameter.name == "writers");
+            let senders = if has_writers { "writers" } else { "clients" };
+            let why = format!("{what}: raise `{senders}=`");
             runner.omissions.add(OmissionKind::NoLoad, &format!("workload {kind}"), &why);
         } else if made + MISSING_MIN.max(asked / 10) < asked {
             runner.execution.limits.push(Unchecked::new(

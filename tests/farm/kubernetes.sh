@@ -120,7 +120,7 @@ same "a finished shard does not run again" 2 "$(grep -c '^seeds 1\.\.60' red-0.l
 check_first_night "$night" red-0.log
 
 mute "$night"
-submit green --seeds=2
+submit green "${second_night[@]}"
 start 0
 start 1
 finish 1 0

@@ -67,9 +67,12 @@ check_first_night() {
     )"
 }
 
-# The second night has two generated scenarios, and is green.
+# The second night adds two generated scenarios. It is green, although it meets the bug again.
+# shellcheck disable=SC2034
+second_night=(sound.scenario bug.scenario swarm --seeds=2 --shrink=0s)
 mute() { jq -r '.night.failures | keys[]' "$1/report/night.json" >detsim-muted.txt; }
 check_second_night() {
-    same "the next night has the next seeds" "61 62" \
-        "$(runs "$1/report" | cut -d' ' -f2 | sort | xargs)"
+    same "the next night has the muted bug and the next seeds" \
+        "$(echo bug.scenario 1 unmet && printf '%s passed\n' {sound.scenario,swarm}\ {61,62})" \
+        "$(runs "$1/report" | sort -u)"
 }

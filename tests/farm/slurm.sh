@@ -63,9 +63,9 @@ same "the merge can be requeued" "Restarts=1 ExitCode=7:0" "$(result "$merge")"
 check_first_night "$night" "$night/1.log"
 
 mute "$night"
-submit --seeds=2
+submit "${second_night[@]}"
 second=$night second_merge=$merge
-submit sound.scenario --seeds=2
+submit "${second_night[@]}"
 scancel "${shards}_2"
 same "a muted bug fails no night" "Restarts=0 ExitCode=0:0" "$(result "$second_merge")"
 check_second_night "$second"

@@ -70,5 +70,6 @@ scancel "${shards}_2"
 same "a muted bug fails no night" "Restarts=0 ExitCode=0:0" "$(result "$second_merge")"
 check_second_night "$second"
 same "a cancelled shard fails the merge" "Restarts=0 ExitCode=5:0" "$(result "$merge")"
-same "a night waits for the one before it" "Night 3: red, shard 2/2 is missing" \
+same "a night waits for the one before it" \
+    "Night 3: red, shard 2/2 is missing and 1 muted failure" \
     "$(grep -m1 ^Night "$night/merge.log")"

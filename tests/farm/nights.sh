@@ -74,5 +74,5 @@ mute() { jq -r '.night.failures | keys[]' "$1/report/night.json" >detsim-muted.t
 check_second_night() {
     same "the next night has the muted bug and the next seeds" \
         "$(echo bug.scenario 1 unmet && printf '%s passed\n' {sound.scenario,swarm}\ {61,62})" \
-        "$(runs "$1/report" | sort -u)"
+        "$(runs "$1/report" | sort)"
 }
